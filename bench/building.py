@@ -25,8 +25,13 @@ CHECK = "test \"$(./lua -e 'print(6 * 7)')\" = 42"
 ONE_NODE = "one node"
 DISTCC_PORT = 3633
 DISTCCD = (
-    "distccd", "--daemon", "--port", str(DISTCC_PORT), "--allow", f"{NETWORK}/{PREFIX_LENGTH}",
-)  # fmt: skip
+    "distccd",
+    "--daemon",
+    "--port",
+    str(DISTCC_PORT),
+    "--allow",
+    f"{NETWORK}/{PREFIX_LENGTH}",
+)
 
 COPIED = ("usr", "bin", "lib", "lib64", "etc/ld.so.cache", SOURCES[1:])
 RECURSIVE = "all: odd even\n\t$(MAKE) all\nodd even:\n\tcd ../src && $(MAKE) $($@)\n"
@@ -41,17 +46,19 @@ def list_ways(objects: list[str]) -> dict[str, Way]:
         "`make -j2` below `bash-ll`": ("bash-ll", "make -j2 all"),
         "`make -j4` below `bash-ll`": ("bash-ll", "make -j4 all"),
         "a recursive `make -j2` below `bash-ll`": (
-            "bash-ll", f"make -j2 -f ../recursive odd='{odd}' even='{even}'",
+            "bash-ll",
+            f"make -j2 -f ../recursive odd='{odd}' even='{even}'",
         ),
         "files dealt out by hand": (
-            "bash", f"onnode 2 make {even} & make {odd} && wait $! && make all",
+            "bash",
+            f"onnode 2 make {even} & make {odd} && wait $! && make all",
         ),
         "GNU parallel over ssh": (
             "bash",
             f"parallel -j1 -S :,node2 make -C {SOURCES} ::: {odd} {even} && make all",
         ),
         "distcc": ("bash", f"{hosts} make -j2 CC='distcc gcc -std=gnu99' all"),
-    }  # fmt: skip
+    }
 
 
 def copy_tools(cluster: Cluster, directory: Path) -> None:

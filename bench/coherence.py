@@ -99,9 +99,18 @@ def play(cluster: Cluster, game: str, nodes: tuple[int, int], seconds: float) ->
     players = []
     for me, node in enumerate(nodes):
         argv = [
-            "ssi", "exec", "-c", str(cluster.number), str(node), "--",
-            "python3", f"{DIRECTORY}/players.py", game, str(me), str(seconds),
-        ]  # fmt: skip
+            "ssi",
+            "exec",
+            "-c",
+            str(cluster.number),
+            str(node),
+            "--",
+            "python3",
+            f"{DIRECTORY}/players.py",
+            game,
+            str(me),
+            str(seconds),
+        ]
         pipe = subprocess.PIPE
         players.append(cluster.ssi.person.start(argv, stdin=pipe, stdout=pipe, stderr=pipe))
     for player in players:

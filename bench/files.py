@@ -22,11 +22,15 @@ UNPACK = f"mkdir tree && tar -xf {ARCHIVE} -C tree"
 GREP = "grep -rc include tree"
 
 STEPS = (
-    ("tmpfs", 1, MEMORY, UNPACK), ("", 1, MEMORY, "rm -rf tree"), ("tar", 1, "/root", UNPACK),
-    ("first", 2, "/root", GREP), ("second", 2, "/root", GREP), ("rm", 1, "/root", "rm -rf tree"),
+    ("tmpfs", 1, MEMORY, UNPACK),
+    ("", 1, MEMORY, "rm -rf tree"),
+    ("tar", 1, "/root", UNPACK),
+    ("first", 2, "/root", GREP),
+    ("second", 2, "/root", GREP),
+    ("rm", 1, "/root", "rm -rf tree"),
     # A node checks within ten seconds that the other node has freed each removed file.
     ("", 2, "/", "sleep 10; sync"),
-)  # fmt: skip
+)
 """The name, node, directory and command of each step of a round."""
 
 

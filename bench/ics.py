@@ -112,14 +112,16 @@ def main() -> None:
         python = ["--", "python3", "-ISc"]
         server = start(
             [*words, str(SERVER), *python, COMMON + SERVE],
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-        )  # fmt: skip
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+        )
         assert server.stdout
         server.stdout.readline()
         client = start(
             [*words, str(CLIENT), *python, COMMON + ASK, str(args.rounds), str(args.times)],
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-        )  # fmt: skip
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+        )
         assert client.stdout
         found = client.stdout.read()
         server.kill()

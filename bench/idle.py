@@ -156,11 +156,12 @@ def main() -> None:
         report_cpu(cluster, 5 * args.seconds)
         for _ in count_rounds(args.rounds):
             for name, watching in {
-                "ssi events": by_events(cluster), "ssi top": by_top(cluster, "top"),
+                "ssi events": by_events(cluster),
+                "ssi top": by_top(cluster, "top"),
                 ALONE: by_nobody(),
                 "cluster top": by_top(cluster, "exec", "-it", "2", "--", "cluster", "top"),
                 "ssi web": by_web(cluster),
-            }.items():  # fmt: skip
+            }.items():
                 with watching as pids:
                     figures.setdefault(name, []).append(measure(cluster, *pids, args.seconds))
     alone, costly = [each[0] for each in figures.pop(ALONE)], []

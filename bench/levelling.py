@@ -50,9 +50,13 @@ class Task:
     def describe(self, now_s: float) -> Job:
         """Return the job as the leveller sees it."""
         return Job(
-            self.pid, 1.0, self.ran_s, now_s - self.came_s, self.memory_mib,
+            self.pid,
+            1.0,
+            self.ran_s,
+            now_s - self.came_s,
+            self.memory_mib,
             has_moved=self.moves > 0,
-        )  # fmt: skip
+        )
 
 
 class Cluster:
@@ -194,9 +198,11 @@ def place_best(cluster: Cluster, task: Task) -> int:
 
 
 WAYS = {
-    "best": (place_first, level_at_once), "leveller": (place_first, level),
-    PLACING: (place_best, level), "round robin": (place_in_turn, stay),
-}  # fmt: skip
+    "best": (place_first, level_at_once),
+    "leveller": (place_first, level),
+    PLACING: (place_best, level),
+    "round robin": (place_in_turn, stay),
+}
 
 
 def run(way: str, speeds: Sequence[float], tasks: Iterable[Task]) -> Cluster:
@@ -231,10 +237,14 @@ def make_stream(length_s: float, every_s: float) -> list[Task]:
     tasks: list[Task] = []
     begins_s = 0.0
     while begins_s < length_s:
-        tasks.append(Task(
-            len(tasks), min(2 / random.uniform(0.001, 1), 600.0), begins_s,
-            min(int(MEMORY_MIB / 100 / random.uniform(0.01, 1)), MEMORY_MIB // 2),
-        ))  # fmt: skip
+        tasks.append(
+            Task(
+                len(tasks),
+                min(2 / random.uniform(0.001, 1), 600.0),
+                begins_s,
+                min(int(MEMORY_MIB / 100 / random.uniform(0.01, 1)), MEMORY_MIB // 2),
+            )
+        )
         begins_s += random.expovariate(1 / every_s)
     return tasks
 
@@ -249,9 +259,13 @@ def show_makespans(sizes: Sequence[tuple[int, int]], work_s: float, rounds: int)
             what = f"simulation: {count} {kind} jobs on {nodes} nodes"
             for way, clusters in done.items():
                 report(
-                    f"{what}, {way}", "s", [makespan(one) for one in clusters], "ideal scheduler",
-                    bests, in_table=way == "leveller" and (nodes, count) == SIZES[-1],
-                )  # fmt: skip
+                    f"{what}, {way}",
+                    "s",
+                    [makespan(one) for one in clusters],
+                    "ideal scheduler",
+                    bests,
+                    in_table=way == "leveller" and (nodes, count) == SIZES[-1],
+                )
             moves = statistics.mean(task.moves for one in done["leveller"] for task in one.done)
             print(f"{'':10}{what}: the leveller moves a job {moves:.1f} times")
 

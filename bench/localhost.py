@@ -105,8 +105,9 @@ def main() -> None:
         far = [[ask(ours[1], LOCALHOST, 2), ask(ours[1], node_address(2), 2)] for _ in rounds]
         near = [
             [ask(ours[node], LOCALHOST, node), ask(theirs[node], LOCALHOST, node)]
-            for _ in rounds for node in NODES
-        ]  # fmt: skip
+            for _ in rounds
+            for node in NODES
+        ]
         missed = compare("to another node", "that node's address", far, FAR)
         missed += compare("inside one node", f"version {COMMIT}", near, NEAR)
         for client in (*ours.values(), *theirs.values()):

@@ -195,8 +195,12 @@ def run_round(cluster: Cluster, mib: int) -> Figures:
     return {
         **{name: [took] for name, (took, _) in moves.items()},
         **{f"{name}, frozen": [frozen] for name, (_, frozen) in moves.items()},
-        "bare": [alone], "sent": [sent], "rate": [rate], "stream": [stream], "copy": [copy],
-    }  # fmt: skip
+        "bare": [alone],
+        "sent": [sent],
+        "rate": [rate],
+        "stream": [stream],
+        "copy": [copy],
+    }
 
 
 def measure_frozen(cluster: Cluster, nice: int) -> float:
@@ -215,9 +219,12 @@ def compare_busy(cluster: Cluster, rounds: int) -> None:
         cluster.run(node, "sh", "-c", SPIN)
     for nice in 0, 19:
         report(
-            f"process at nice {nice}, {BUSY} busy processes a node: `migrate`, frozen", "ms",
-            [measure_frozen(cluster, nice) for _ in range(rounds)], "idle nodes", idle,
-        )  # fmt: skip
+            f"process at nice {nice}, {BUSY} busy processes a node: `migrate`, frozen",
+            "ms",
+            [measure_frozen(cluster, nice) for _ in range(rounds)],
+            "idle nodes",
+            idle,
+        )
 
 
 def show(mib: int, figures: Figures) -> None:
@@ -225,17 +232,25 @@ def show(mib: int, figures: Figures) -> None:
     size = NAMES.get(mib, f"{mib} MB")
     for name in (f"{way}{what}" for way in MOVES for what in ("", ", frozen")):
         report(
-            f"process of {size}: {name}", "ms", figures[name], "CRIU alone", figures["bare"],
+            f"process of {size}: {name}",
+            "ms",
+            figures[name],
+            "CRIU alone",
+            figures["bare"],
             in_table=name in IN_TABLE.get(mib, ()),
-        )  # fmt: skip
+        )
     if mib < COPIED_MIB:
         return
     for ours, what in ("sent", "pages"), ("rate", "pages, from the dump's start"):
         for theirs, baseline in ("copy", "TCP copy into memory"), ("stream", "TCP stream"):
             report(
-                f"process of {size}: `migrate -w`, {what}", "MB/s", figures[ours], baseline,
-                figures[theirs], in_table=(ours, theirs) == ("sent", "copy"),
-            )  # fmt: skip
+                f"process of {size}: `migrate -w`, {what}",
+                "MB/s",
+                figures[ours],
+                baseline,
+                figures[theirs],
+                in_table=(ours, theirs) == ("sent", "copy"),
+            )
 
 
 def main() -> None:

@@ -74,11 +74,22 @@ async def running_node(
     argv = [
         *prefix,
         os.fspath(bench.kernel),
-        "mem=128M", f"umid=bench{os.getpid()}-{node}", f"uml_dir={bench.directory}",
-        f"initrd={bench.initrd}", "con=null", "con0=null,fd:1", "ssl=null", "quiet",
-        "seccomp=on", "noreboot", "panic=-1", wire,
-        f"node={node}", f"peer={peer}", f"seconds={bench.seconds}",
-    ]  # fmt: skip
+        "mem=128M",
+        f"umid=bench{os.getpid()}-{node}",
+        f"uml_dir={bench.directory}",
+        f"initrd={bench.initrd}",
+        "con=null",
+        "con0=null,fd:1",
+        "ssl=null",
+        "quiet",
+        "seccomp=on",
+        "noreboot",
+        "panic=-1",
+        wire,
+        f"node={node}",
+        f"peer={peer}",
+        f"seconds={bench.seconds}",
+    ]
     process = await asyncio.create_subprocess_exec(
         *argv,
         stdin=asyncio.subprocess.DEVNULL,
@@ -171,8 +182,9 @@ def bridge() -> Iterator[list[str] | None]:
         return
     with subprocess.Popen(
         ["unshare", "--user", "--map-root-user", "--net", "sh", "-c", BRIDGE],
-        stdout=subprocess.PIPE, start_new_session=True,
-    ) as holder:  # fmt: skip
+        stdout=subprocess.PIPE,
+        start_new_session=True,
+    ) as holder:
         try:
             assert holder.stdout  # the process was started with a pipe
             if holder.stdout.readline() == b"ready\n":

@@ -52,9 +52,13 @@ def inside(what: str, words: str, unit: str = "µs", *, in_table: bool = False) 
 
 
 def between(
-    what: str, words: str, unit: str = "µs", beside: tuple[str, Probe] | None = None,
-    *, in_table: bool = False,
-) -> Case:  # fmt: skip
+    what: str,
+    words: str,
+    unit: str = "µs",
+    beside: tuple[str, Probe] | None = None,
+    *,
+    in_table: bool = False,
+) -> Case:
     """Return a case whose partner is on node 2."""
     beside = beside or (TCP_STREAM if unit == "MB/s" else TCP_TRIP)
     return Case(f"two nodes: {what}", unit, Probe(words, 2), *beside, in_table)
@@ -73,7 +77,6 @@ TRUE = "`true`", Probe("run true")
 SSH_TRUE = "`ssh node2 true`", Probe(f"run {SSH} true")
 UNWATCHED = "nobody watches", Probe("write_files")
 
-# fmt: off
 CASES = (
     inside("getpid", "getpid", in_table=True),
     inside("read of 64 bytes", "read_file"),
@@ -108,8 +111,12 @@ CASES = (
     inside("shmat and shmdt", "attach_segment"),
     inside("private segment, created, attached and removed", "make_segment 0"),
     inside("segment with a key, created, attached and removed", "make_segment 77"),
-    Case("one node: file written in a watched directory", "µs", Probe("write_files watched"),
-         *UNWATCHED),
+    Case(
+        "one node: file written in a watched directory",
+        "µs",
+        Probe("write_files watched"),
+        *UNWATCHED,
+    ),
     between("`onnode 2 true`", "run onnode 2 true", "ms", TRUE, in_table=True),
     between("`onnode 2 true`", "run onnode 2 true", "ms", SSH_TRUE, in_table=True),
     between("kill", "kill", in_table=True),
@@ -138,10 +145,10 @@ CASES = (
     with_home("pipe after a move, write", "left_behind pipe write"),
     with_home("pipe after a move, read", "left_behind pipe read"),
     with_home("inotify, from a new file to its notice", "notice", "ms", in_table=True),
-    between("file written in a watched directory", "write_files watched", "µs", UNWATCHED,
-            in_table=True),
+    between(
+        "file written in a watched directory", "write_files watched", "µs", UNWATCHED, in_table=True
+    ),
 )
-# fmt: on
 
 
 def install_probes(cluster: Cluster) -> None:

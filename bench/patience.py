@@ -81,14 +81,15 @@ def main() -> int:
     with running(len(NODES)) as cluster:
         cut_off = ("net", "-c", str(cluster.number), "partition", str(VICTIM))
         results = [
-            try_fault(cluster, name, fault, is_fatal=is_fatal) for name, fault, is_fatal in (
+            try_fault(cluster, name, fault, is_fatal=is_fatal)
+            for name, fault, is_fatal in (
                 (f"{OVERLOAD} times the load, {minutes:g} min", lambda: overload(minutes), False),
                 (f"stopped for {STILL_S} s", lambda: stand_still(cluster, STILL_S), False),
                 ("corosync hangs", lambda: stop_corosync(cluster, VICTIM), True),
                 ("cut off", lambda: cluster.ssi(*cut_off), True),
                 ("stopped for ever", lambda: stand_still(cluster, None), True),
             )
-        ]  # fmt: skip
+        ]
     return int(not all(results))
 
 

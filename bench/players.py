@@ -95,9 +95,13 @@ def play_append(me: int, until: float) -> int:
 
 
 GAMES = {
-    "fcntl": play_fcntl, "flock": play_flock, "mmap": play_mmap,
-    "data": play_data, "rename": play_rename, "append": play_append,
-}  # fmt: skip
+    "fcntl": play_fcntl,
+    "flock": play_flock,
+    "mmap": play_mmap,
+    "data": play_data,
+    "rename": play_rename,
+    "append": play_append,
+}
 
 
 def main() -> None:

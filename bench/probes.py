@@ -246,10 +246,13 @@ def hold_fifo() -> None:
 def call_fifo(call: str) -> float:
     with partner(hold_fifo):
         fd = os.open("there", os.O_RDWR)
-        return median({
-            "write": lambda: os.write(fd, b"x"), "read": lambda: os.read(fd, 1),
-            "ioctl": lambda: fcntl.ioctl(fd, termios.FIONREAD, bytes(4)),
-        }[call])  # fmt: skip
+        return median(
+            {
+                "write": lambda: os.write(fd, b"x"),
+                "read": lambda: os.read(fd, 1),
+                "ioctl": lambda: fcntl.ioctl(fd, termios.FIONREAD, bytes(4)),
+            }[call]
+        )
 
 
 def read_device() -> float:

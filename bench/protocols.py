@@ -20,8 +20,10 @@ def measure(count: int) -> dict[tuple[str, str], float]:
         for event, each in group.count_messages(count).items()
     }
     connections, known = group.spread_loads(count)
-    return figures | {("gossip, opened by a node", "connections"): connections,
-                      ("gossip, known to each node", "loads"): known}  # fmt: skip
+    return figures | {
+        ("gossip, opened by a node", "connections"): connections,
+        ("gossip, known to each node", "loads"): known,
+    }
 
 
 def main() -> None:

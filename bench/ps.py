@@ -88,9 +88,13 @@ def main() -> None:
         for index, which in enumerate(("", ", first call")):
             ours, theirs = ([each[index] for each in figures[one]] for one in (key, "own"))
             report(
-                f"`ps -ef` on {where}{which}", "ms", ours, "one node, the kernel's /proc", theirs,
+                f"`ps -ef` on {where}{which}",
+                "ms",
+                ours,
+                "one node, the kernel's /proc",
+                theirs,
                 in_table=key == "cluster" and not index,
-            )  # fmt: skip
+            )
     say(f"processes: {', '.join(f'{key} {each[-1][2]:.0f}' for key, each in figures.items())}")
 
 

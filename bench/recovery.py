@@ -129,14 +129,19 @@ CASES = {
     "writes": Case("a writer's node", "", lambda number, _: NODES[number % 3], crash_writer),
     "init": Case("init's node with a service", INIT, lambda _, init: init, crash_init),
     "keepalive": Case(
-        "a node with a program of keepalive", KEEPALIVE,
-        lambda _, init: max(set(NODES) - {init}), crash_keepalive,
+        "a node with a program of keepalive",
+        KEEPALIVE,
+        lambda _, init: max(set(NODES) - {init}),
+        crash_keepalive,
     ),
     "both": Case(
-        "init's node with a program of keepalive", KEEPALIVE, lambda _, init: init, crash_keepalive,
+        "init's node with a program of keepalive",
+        KEEPALIVE,
+        lambda _, init: init,
+        crash_keepalive,
         in_table=False,
     ),
-}  # fmt: skip
+}
 
 
 def measure(cluster: Cluster, case: Case, rounds: int) -> None:
@@ -153,9 +158,13 @@ def measure(cluster: Cluster, case: Case, rounds: int) -> None:
         wait_until(lambda: cluster.sees_all(*NODES), "all see each other")
     for index, event in enumerate(found[0]):
         report(
-            f"crash of {case.what}, until {event}", "s", [one[event] for one in found],
-            "`ssi add` of that node", boots, in_table=case.in_table and not index,
-        )  # fmt: skip
+            f"crash of {case.what}, until {event}",
+            "s",
+            [one[event] for one in found],
+            "`ssi add` of that node",
+            boots,
+            in_table=case.in_table and not index,
+        )
 
 
 def main() -> None:

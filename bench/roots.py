@@ -44,9 +44,10 @@ def main() -> None:
     rounds = parser.parse_args().rounds
     userland = userland_artifact(BuildOptions())
     archives = {
-        "Debian 13's own tar": userland.path, "a tar of Debian 12": make_sample("bookworm"),
+        "Debian 13's own tar": userland.path,
+        "a tar of Debian 12": make_sample("bookworm"),
         "an OCI image with busybox": make_sample("layered"),
-    }  # fmt: skip
+    }
     usual: list[float] = []
     took: dict[str, list[float]] = {name: [] for name in archives}
     for _ in count_rounds(rounds):

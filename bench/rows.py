@@ -40,9 +40,14 @@ def median_ratio(above: Sequence[float], below: Sequence[float]) -> float:
 
 
 def report(
-    what: str, unit: str, ours: Sequence[float], baseline: str, theirs: Sequence[float],
-    *, in_table: bool = True,
-) -> None:  # fmt: skip
+    what: str,
+    unit: str,
+    ours: Sequence[float],
+    baseline: str,
+    theirs: Sequence[float],
+    *,
+    in_table: bool = True,
+) -> None:
     """Print a row from the figures of the rounds, and hand the row over to `make bench`."""
     scale = SCALES.get(unit, 1)
     middle, other = (statistics.median(each) * scale for each in (ours, theirs))
@@ -50,8 +55,9 @@ def report(
     least, most = (format_figure(pick(ours) * scale) for pick in (min, max))
     print(
         f"{format_figure(row.ratio):>8}  {what}: {format_figure(middle)} {unit} "
-        f"({least} to {most}); {baseline}: {format_figure(other)}", flush=True,
-    )  # fmt: skip
+        f"({least} to {most}); {baseline}: {format_figure(other)}",
+        flush=True,
+    )
     if in_table and VARIABLE in os.environ:
         with Path(os.environ[VARIABLE]).open("a") as file:
             print(json.dumps(row), file=file)

@@ -107,17 +107,32 @@ def _bare_kernel(
     """Run the kernel; yields its console and its process group."""
     ours, theirs = socket.socketpair()
     argv = [
-        os.fspath(images.kernel), MEMORY, "umid=bare", f"uml_dir={directory}",
-        f"initrd={ramdisk}", "rdinit=/sbin/bare-boot",
-        f"ubd0={directory / 'root.img'}", f"ubd1={directory / 'swap'}",
-        "con=null", f"con0=fd:{theirs.fileno()}", "ssl=null",
-        "seccomp=on", "panic=-1", "noreboot", "quiet", DELAY_LOOP,
-    ]  # fmt: skip
+        os.fspath(images.kernel),
+        MEMORY,
+        "umid=bare",
+        f"uml_dir={directory}",
+        f"initrd={ramdisk}",
+        "rdinit=/sbin/bare-boot",
+        f"ubd0={directory / 'root.img'}",
+        f"ubd1={directory / 'swap'}",
+        "con=null",
+        f"con0=fd:{theirs.fileno()}",
+        "ssl=null",
+        "seccomp=on",
+        "panic=-1",
+        "noreboot",
+        "quiet",
+        DELAY_LOOP,
+    ]
     with ours, (directory / "log").open("wb") as log:
         process = subprocess.Popen(
-            argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-            pass_fds=(theirs.fileno(),), start_new_session=True,
-        )  # fmt: skip
+            argv,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            pass_fds=(theirs.fileno(),),
+            start_new_session=True,
+        )
         theirs.close()
         try:
             yield ours, process.pid
@@ -157,9 +172,12 @@ def show(bare: Sequence[Start], clusters: dict[int, list[Start]]) -> None:
     for count, starts in clusters.items():
         for index, what in enumerate(ROWS):
             report(
-                f"`ssi start {count}`, {what}", "s", [one[index] for one in starts],
-                "one bare UML kernel", [one[index] for one in bare],
-            )  # fmt: skip
+                f"`ssi start {count}`, {what}",
+                "s",
+                [one[index] for one in starts],
+                "one bare UML kernel",
+                [one[index] for one in bare],
+            )
 
 
 def time_copy(images: Images, directory: Path) -> float:

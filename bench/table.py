@@ -25,10 +25,29 @@ from bench.rows import VARIABLE, Row, format_figure, say
 from ssi.host.paths import TOP
 
 BENCHES = (
-    "start", "recovery", "idle", "modes", "network", "ics", "streams", "coherence", "operations",
-    "ps", "move", "connections", "address", "localhost", "levelling", "building", "jobs", "files",
-    "size", "protocols", "testbed", "roots",
-)  # fmt: skip
+    "start",
+    "recovery",
+    "idle",
+    "modes",
+    "network",
+    "ics",
+    "streams",
+    "coherence",
+    "operations",
+    "ps",
+    "move",
+    "connections",
+    "address",
+    "localhost",
+    "levelling",
+    "building",
+    "jobs",
+    "files",
+    "size",
+    "protocols",
+    "testbed",
+    "roots",
+)
 RESULTS = TOP / "build/bench"
 PAGE = TOP / "bench/figures.md"
 TIMEOUT_S = 2400

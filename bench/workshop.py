@@ -72,9 +72,14 @@ def time_way(cluster: Cluster, directory: str, way: Way, node: int = 1) -> float
 
 
 def time_ways(
-    cluster: Cluster, directory: str, ways: Mapping[str, Way], rounds: int, *,
-    before: str = ":", after: str = ":",
-) -> dict[str, list[float]]:  # fmt: skip
+    cluster: Cluster,
+    directory: str,
+    ways: Mapping[str, Way],
+    rounds: int,
+    *,
+    before: str = ":",
+    after: str = ":",
+) -> dict[str, list[float]]:
     """Return the seconds of each way in each round; `before` and `after` run outside the time."""
     took: dict[str, list[float]] = {name: [] for name in ways}
     for number in count_rounds(rounds):

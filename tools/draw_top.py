@@ -26,9 +26,15 @@ ROWS, COLUMNS = 20, 88
 CELL_WIDTH, CELL_HEIGHT, MARGIN = 9, 19, 10
 FOREGROUND, BACKGROUND = "#d8dee9", "#1b1f27"
 COLOURS = {
-    "black": BACKGROUND, "blue": "#2a4f9e", "cyan": "#56b6c2", "green": "#8fce6e",
-    "white": "#ffffff", "brightwhite": "#ffffff", "red": "#f07178", "brightred": "#f07178",
-}  # fmt: skip
+    "black": BACKGROUND,
+    "blue": "#2a4f9e",
+    "cyan": "#56b6c2",
+    "green": "#8fce6e",
+    "white": "#ffffff",
+    "brightwhite": "#ffffff",
+    "red": "#f07178",
+    "brightred": "#f07178",
+}
 
 WORK = """
 cd /root/dbdemo

@@ -35,9 +35,18 @@ from ssi.host.paths import TOP
 from ssi.host.uml.backtrace import name_symbols
 
 OURS = (
-    "COPYING", "LICENSES", "Makefile", "README.md", "pyproject.toml", "bin", "examples", "image",
-    "native", "src", "tools",
-)  # fmt: skip
+    "COPYING",
+    "LICENSES",
+    "Makefile",
+    "README.md",
+    "pyproject.toml",
+    "bin",
+    "examples",
+    "image",
+    "native",
+    "src",
+    "tools",
+)
 """The files that build the images."""
 
 ZIPPED = ("python3-urwid", "python3-wcwidth", "python3-typing-extensions")

@@ -19,9 +19,11 @@ from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import staged
 
 FILES = (
-    "javascript/xterm/xterm.js", "javascript/xterm/xterm.css",
-    "javascript/xterm/addons/fit/xterm-addon-fit.js", "doc/libjs-xterm/copyright",
-)  # fmt: skip
+    "javascript/xterm/xterm.js",
+    "javascript/xterm/xterm.css",
+    "javascript/xterm/addons/fit/xterm-addon-fit.js",
+    "doc/libjs-xterm/copyright",
+)
 
 
 def fetch(target: Path) -> None:

@@ -162,11 +162,12 @@ def write_control(tree: Path) -> None:
     """Describe the finished tree."""
     files = [*list_files(tree)]
     control = CONTROL.format(
-        **PROJECT, maintainer=find_maintainer(),
+        **PROJECT,
+        maintainer=find_maintainer(),
         libc=find_glibc(tree / LIBRARY / "ssi_home/shipped"),
         needed=", ".join(one.name for one in read_packages(shipped=True) if one.need is Need.BUILD),
         size=sum(path.stat().st_size // 1024 + 1 for path in files),
-    )  # fmt: skip
+    )
     sums = (
         f"{hashlib.md5(one.read_bytes()).hexdigest()}  {one.relative_to(tree)}\n" for one in files
     )

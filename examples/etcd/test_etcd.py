@@ -39,11 +39,15 @@ class Etcd:
         for node in nodes:
             url = f"http://{node.address}"
             self.servers[node] = node.spawn(
-                "etcd", f"--name={node.name}", "--data-dir=/data/etcd",
+                "etcd",
+                f"--name={node.name}",
+                "--data-dir=/data/etcd",
                 f"--initial-cluster={peers}",
-                f"--listen-peer-urls={url}:2380", f"--initial-advertise-peer-urls={url}:2380",
-                f"--listen-client-urls={url}:2379", f"--advertise-client-urls={url}:2379",
-            )  # fmt: skip
+                f"--listen-peer-urls={url}:2380",
+                f"--initial-advertise-peer-urls={url}:2380",
+                f"--listen-client-urls={url}:2379",
+                f"--advertise-client-urls={url}:2379",
+            )
             self._clients[node] = node.spawn("python3", "/src/client.py", f"{node.address}:2379")
 
     def _operate(self, node: Node, verb: str) -> None:

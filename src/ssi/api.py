@@ -23,11 +23,27 @@ from ssi.common.errors import Denied, NodeLost, ProtocolError, SsiError, TimedOu
 from ssi.common.frames import Reply
 
 __all__ = [
-    "CannotMove", "DaemonRestarted", "Denied", "Events", "Membership", "Node", "NotOnCluster",
-    "SsiError", "Transition", "UsageError", "cluster_name", "membership", "migrate",
-    "migrate_group", "migrate_session", "node_info", "node_number", "nodes", "set_state",
+    "CannotMove",
+    "DaemonRestarted",
+    "Denied",
+    "Events",
+    "Membership",
+    "Node",
+    "NotOnCluster",
+    "SsiError",
+    "Transition",
+    "UsageError",
+    "cluster_name",
+    "membership",
+    "migrate",
+    "migrate_group",
+    "migrate_session",
+    "node_info",
+    "node_number",
+    "nodes",
+    "set_state",
     "wait_for_transition",
-]  # fmt: skip
+]
 
 DIRECTORY = Path(frames.DIRECTORY)
 SERVER_UID = 0
@@ -194,18 +210,25 @@ def _to_transition(record: _Record) -> Transition | None:
     if "transition" not in fields:
         return None
     return Transition(
-        number=int(fields["transition"]), time=int(fields["time_us"]) / 1_000_000,
-        view=int(fields["view"]), node=int(fields["node"]), was=fields["was"], now=fields["now"],
+        number=int(fields["transition"]),
+        time=int(fields["time_us"]) / 1_000_000,
+        view=int(fields["view"]),
+        node=int(fields["node"]),
+        was=fields["was"],
+        now=fields["now"],
         cause=fields["cause"],
-    )  # fmt: skip
+    )
 
 
 def _to_node(record: _Record) -> Node:
     fields = dict(record)
     return Node(
-        number=int(fields["node"]), state=fields["state"], member=fields["member"] == "1",
-        address=fields["address"], last=_to_transition(record),
-    )  # fmt: skip
+        number=int(fields["node"]),
+        state=fields["state"],
+        member=fields["member"] == "1",
+        address=fields["address"],
+        last=_to_transition(record),
+    )
 
 
 def cluster_name() -> str:
@@ -222,8 +245,9 @@ def membership() -> Membership:
     """Return the cluster's current membership."""
     record = _ask_one("api-membership")
     fields = dict(record)
-    members, up = (tuple(int(value) for key, value in record if key == word)
-                   for word in ("member", "up"))  # fmt: skip
+    members, up = (
+        tuple(int(value) for key, value in record if key == word) for word in ("member", "up")
+    )
     return Membership(int(fields["transition"]), int(fields["view"]), members, up)
 
 

@@ -113,9 +113,13 @@ def ask(cluster: Cluster, node: int, port: int, count: int, at: str = CLUSTER_AD
 
 
 def wait_leads(
-    cluster: Cluster, port: int, *nodes: int, at: str = CLUSTER_ADDRESS, timeout_s: float = 60,
+    cluster: Cluster,
+    port: int,
+    *nodes: int,
+    at: str = CLUSTER_ADDRESS,
+    timeout_s: float = 60,
     asker: int = 0,
-) -> None:  # fmt: skip
+) -> None:
     """Wait until the address leads to all of `nodes`, and to no other."""
     wanted = {str(node) for node in nodes}
 
@@ -392,9 +396,7 @@ def test_a_file_lists_more_addresses(trio: Cluster) -> None:
         shown = trio.try_run(first, "cluster", "-a")
         assert shown.status == 1
         assert shown.err.startswith("/etc/cvip.conf: line 1: '10.0.0.1' cannot be")
-        assert [line.split()[0] for line in shown.out.splitlines()[1:]] == [
-            *ALL, LISTED
-        ]  # fmt: skip
+        assert [line.split()[0] for line in shown.out.splitlines()[1:]] == [*ALL, LISTED]
         assert "/etc/cvip.conf: line 1: " in (trio.logs / f"node{director}.log").read_text()
         trio.crash(director)
         wait_leads(trio, 7600, first, last, at=LISTED)

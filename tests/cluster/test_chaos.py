@@ -121,8 +121,9 @@ def chaos(ssi: Ssi) -> Iterator[Chaos]:
     with started(ssi, len(NODES)) as cluster:
         for path, text in (
             ("/usr/local/sbin/chaos-service", SERVICE),
-            ("/etc/rc.d/rc.nodeup", SCRIPT), ("/etc/rc.d/rc.nodedown", SCRIPT),
-        ):  # fmt: skip
+            ("/etc/rc.d/rc.nodeup", SCRIPT),
+            ("/etc/rc.d/rc.nodedown", SCRIPT),
+        ):
             cluster.write_program(path, text)
         entry = b"ch:3:respawn:/usr/local/sbin/chaos-service\n"
         cluster.run(1, "tee", "-a", "/etc/inittab.ssi", given=entry)

@@ -313,8 +313,9 @@ def test_a_program_with_its_owners_rights(trio: Cluster) -> None:
     )
     refused = trio.try_run(1, *as_user(1000, "checkpoint", pid, "/srv/stolen"))
     assert (refused.status, refused.err) == (
-        1, f"checkpoint: {pid}: the process has rights that you have not\n"
-    )  # fmt: skip
+        1,
+        f"checkpoint: {pid}: the process has rights that you have not\n",
+    )
     assert trio.try_run(2, "test", "-e", "/srv/stolen").status
     trio.run(1, "kill", pid)
 
@@ -327,11 +328,16 @@ def test_what_is_no_such_file(trio: Cluster) -> None:
         trio.run(1, "cp", "/srv/good", f"/srv/{name}")
         trio.python(1, SPOIL, f"/srv/{name}", str(at))
     reasons = {
-        "/srv/head": "not written by this cluster", "/srv/signature": "not written by this cluster",
-        "/srv/image": "changed since it was written", "/srv/short": "not whole",
-        "/srv/long": "something was added", "/etc/passwd": "no process that was saved",
-        "/srv": "is no file", "/srv/nothing": "No such file", "/dev/null": "is no file",
-    }  # fmt: skip
+        "/srv/head": "not written by this cluster",
+        "/srv/signature": "not written by this cluster",
+        "/srv/image": "changed since it was written",
+        "/srv/short": "not whole",
+        "/srv/long": "something was added",
+        "/etc/passwd": "no process that was saved",
+        "/srv": "is no file",
+        "/srv/nothing": "No such file",
+        "/dev/null": "is no file",
+    }
     for name, reason in reasons.items():
         refused = trio.try_run(2, "restart", name)
         assert refused.status == 1
@@ -353,8 +359,9 @@ def test_a_full_disk(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", "mkdir /srv/small; mount -t tmpfs -o size=256k none /srv/small")
     refused = trio.try_run(1, "checkpoint", counting.pid, "/srv/small/file")
     assert (refused.status, refused.err) == (
-        1, "checkpoint: /srv/small/file: No space left on device\n"
-    )  # fmt: skip
+        1,
+        "checkpoint: /srv/small/file: No space left on device\n",
+    )
     refused = trio.try_run(1, "checkpoint", "-k", counting.pid, "/srv/small/file")
     assert refused.status == 1
     assert trio.run(1, "ls", "-A", "/srv/small") == ""
@@ -444,8 +451,9 @@ def test_files_that_are_others_by_now(trio: Cluster) -> None:
     script = f"mount --bind /srv/target /srv/read && {words}"
     refused = trio.try_run(2, "unshare", "--mount", "sh", "-c", script)
     assert (refused.status, refused.err) == (
-        1, "restart: /srv/files: /srv/read is another file by now\n"
-    )  # fmt: skip
+        1,
+        "restart: /srv/files: /srv/read is another file by now\n",
+    )
     assert not counting.is_there()
     for change, reason in (
         ("chmod 600 /srv/read", "/srv/read has another owner or mode by now"),

@@ -35,8 +35,11 @@ def test_commands(trio: Cluster) -> None:
         assert trio.run(node, "clustername") == "ssi\n"
     table = trio.run(2, "cluster", "-v").splitlines()
     assert [line.split()[:2] for line in table] == [
-        ["NODE", "STATE"], ["1", "UP"], ["2", "UP"], ["3", "UP"]
-    ]  # fmt: skip
+        ["NODE", "STATE"],
+        ["1", "UP"],
+        ["2", "UP"],
+        ["3", "UP"],
+    ]
     about = json.loads(trio.run(3, "cluster", "-V", "1", "--json"))
     assert (about["node"], about["state"], about["address"]) == (1, "UP", "192.168.50.1")
     assert json.loads(trio.run(1, "cluster", "--json"))["members"] == [1, 2, 3]

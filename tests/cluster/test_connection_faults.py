@@ -17,18 +17,22 @@ NODES = (1, 2, 3)
 PORTS = itertools.count(7100)
 RESET = "ConnectionResetError"
 
-OFTEN = [
-    ("source", "departure-ready", "target"), ("target", "arrival-ready", "source"),
-]  # fmt: skip
+OFTEN = [("source", "departure-ready", "target"), ("target", "arrival-ready", "source")]
 SELDOM = [
-    ("director", "departure-committed", "target"), ("source", "departure-dumped", RESET),
-    ("source", "departure-begun", RESET), ("source", "departure-sent", RESET),
-    ("source", "departure-committed", "target"), ("source", "departure-done", "target"),
-    ("target", "arrival-begun", "source"), ("target", "arrival-restoring", "source"),
-    ("target", "arrival-ended", RESET), ("director", "departure-begun", "target"),
-    ("director", "departure-dumped", "target"), ("director", "departure-ready", "target"),
+    ("director", "departure-committed", "target"),
+    ("source", "departure-dumped", RESET),
+    ("source", "departure-begun", RESET),
+    ("source", "departure-sent", RESET),
+    ("source", "departure-committed", "target"),
+    ("source", "departure-done", "target"),
+    ("target", "arrival-begun", "source"),
+    ("target", "arrival-restoring", "source"),
+    ("target", "arrival-ended", RESET),
+    ("director", "departure-begun", "target"),
+    ("director", "departure-dumped", "target"),
+    ("director", "departure-ready", "target"),
     ("director", "departure-done", "target"),
-]  # fmt: skip
+]
 """The node that dies, the point of the move, and the node that answers afterwards."""
 
 

@@ -72,8 +72,12 @@ def test_mistakes_are_said(trio: Cluster, directory: Path) -> None:
 
 def test_a_full_disk_keeps_the_old_file(trio: Cluster, directory: Path) -> None:
     assert directory.is_dir()
-    trio.run(1, "sh", "-ec", "mkdir /run/small; mount -t tmpfs -o size=1m none /run/small; "
-             "echo old >/run/small/big")  # fmt: skip
+    trio.run(
+        1,
+        "sh",
+        "-ec",
+        "mkdir /run/small; mount -t tmpfs -o size=1m none /run/small; echo old >/run/small/big",
+    )
     result = copy(trio, f"files/deep/{ODD}", "1:/run/small/big")
     assert result.status == 1
     assert "/run/small/big: No space left on device" in result.err

@@ -92,8 +92,9 @@ def test_a_killed_daemon_harms_nothing(trio: Cluster, kills: int) -> None:
     assert set(said) <= {"acknowledged", "unknown"}
     value = int(trio.run(1, "clreg", "get", "dies"))
     assert 0 < said["acknowledged"] <= value <= said.total()
-    written = Counter(int(line.split()[0]) for line in
-                      trio.run(1, "cat", "/var/tmp/lines").splitlines())  # fmt: skip
+    written = Counter(
+        int(line.split()[0]) for line in trio.run(1, "cat", "/var/tmp/lines").splitlines()
+    )
     assert written == lines
     assert {node: getty(trio, node) for node in nodes} == before
     assert {(row["view"], row["init_node"]) for row in trio.status().values()} == view

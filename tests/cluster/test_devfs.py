@@ -99,9 +99,10 @@ def look(cluster: Cluster, node: int, path: str) -> dict[str, list[object]]:
 def test_every_node_shows_all(trio: Cluster) -> None:
     assert trio.run(1, "ls", "/devfs").split() == ["node1", "node2", "node3"]
     there = {
-        name: what for name, what in look(trio, 2, "/dev").items()
+        name: what
+        for name, what in look(trio, 2, "/dev").items()
         if name.split("/")[0] not in {"shm", "mqueue"}  # the cluster's
-    }  # fmt: skip
+    }
     assert there["null"][:2] == [stat.S_IFCHR | 0o666, os.makedev(1, 3)]
     for node in (1, 2, 3):
         shown = look(trio, node, "/devfs/node2")
@@ -188,8 +189,19 @@ def test_a_block_device(trio: Cluster, loop: str) -> None:
         assert refused(actor, "control", fd, 0x4C00, 0) == errno.ENOTTY
         actor.do("close", fd)
     data = os.urandom(100000)
-    trio.ssi("exec", "-c", str(trio.number), "3", "--", "dd", f"of={path}", "bs=7000",
-             "conv=notrunc", "status=none", given=data)  # fmt: skip
+    trio.ssi(
+        "exec",
+        "-c",
+        str(trio.number),
+        "3",
+        "--",
+        "dd",
+        f"of={path}",
+        "bs=7000",
+        "conv=notrunc",
+        "status=none",
+        given=data,
+    )
     script = "import sys; sys.stdout.write(open(sys.argv[1], 'rb').read(100000).hex())"
     assert bytes.fromhex(trio.python(2, script, f"/dev/{loop}")) == data
     assert bytes.fromhex(trio.python(1, script, path)) == data
@@ -305,9 +317,12 @@ onnode 3 head -c 5 <$0
 def test_a_terminal_made_from_afar(trio: Cluster) -> None:
     with acting(trio, 1) as [actor]:
         master = actor.do("open", "/devfs/node3/ptmx", os.O_RDWR | os.O_NOCTTY)
-        number = struct.unpack("=I", bytes.fromhex(
-            actor.do("control", master, 0x80045430, "00" * 4)  # TIOCGPTN
-        ))[0]  # fmt: skip
+        number = struct.unpack(
+            "=I",
+            bytes.fromhex(
+                actor.do("control", master, 0x80045430, "00" * 4)  # TIOCGPTN
+            ),
+        )[0]
         actor.do("control", master, 0x40045431, "00" * 4)  # TIOCSPTLCK
         slave = actor.do("open", f"/devfs/node3/pts/{number}", os.O_RDWR | os.O_NOCTTY)
         actor.do("write", slave, "hello")

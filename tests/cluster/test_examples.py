@@ -36,8 +36,13 @@ def newcomer(person: Person) -> Person:
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_example_proves_what_it_claims(newcomer: Person, name: str) -> None:
     done = subprocess.run(
-        [*newcomer.prefix, newcomer.top / "examples" / name], env=newcomer.environment,
-        cwd=newcomer.home, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT, text=True, check=False,
-    )  # fmt: skip
+        [*newcomer.prefix, newcomer.top / "examples" / name],
+        env=newcomer.environment,
+        cwd=newcomer.home,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stdout

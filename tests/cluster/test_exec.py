@@ -51,9 +51,13 @@ def test_bytes_pass_unchanged_in_both_directions(trio: Cluster) -> None:
     assert printed.split()[0] == hashlib.sha256(data).hexdigest()
     words = [*trio.ssi.person.prefix, "ssi", "exec", "-c", str(trio.number), "2", "--", "cat"]
     echo = subprocess.run(
-        words, input=data, capture_output=True, check=True,
-        env=trio.ssi.person.environment, timeout=120,
-    )  # fmt: skip
+        words,
+        input=data,
+        capture_output=True,
+        check=True,
+        env=trio.ssi.person.environment,
+        timeout=120,
+    )
     assert echo.stdout == data
 
 
@@ -70,8 +74,9 @@ def test_what_stays_in_the_background_does_not_hold_the_command(trio: Cluster) -
 def test_a_reader_that_waits_loses_nothing_and_blocks_nobody(trio: Cluster) -> None:
     slow = trio.ssi.person.start(
         ["ssi", "exec", "-c", str(trio.number), "1", "--", "seq", "300000"],
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-    )  # fmt: skip
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+    )
     assert slow.stdout is not None
     assert slow.stdout.readline() == b"1\n"
     # The rest of the output stays unread, and other commands still get through.
@@ -95,7 +100,9 @@ def test_three_ways_to_fail_are_three_statuses(trio: Cluster) -> None:
 
 
 def test_interrupting_reaches_the_command(trio: Cluster) -> None:
-    waiting = trio.start_python(1, """
+    waiting = trio.start_python(
+        1,
+        """
 import os, signal, sys, time
 def stop(number, frame):
     # Not print: it may interrupt the one below, which has been heard before it returns.
@@ -105,7 +112,8 @@ signal.signal(signal.SIGINT, stop)
 print("here", flush=True)
 for _ in range(100):  # Python notices a signal that came just before a sleep only after the sleep
     time.sleep(1)
-""")  # fmt: skip
+""",
+    )
     assert waiting.stdout is not None
     assert waiting.stdout.readline() == b"here\n"
     waiting.send_signal(signal.SIGINT)
@@ -129,10 +137,14 @@ def shell(cluster: Cluster, script: str) -> str:
     """Have the person's shell run `script`, in which $SSI runs a command in a node."""
     person = cluster.ssi.person
     done: subprocess.CompletedProcess[str] = subprocess.run(
-        [*person.prefix, "bash", "-ec", script], capture_output=True, text=True, timeout=120,
+        [*person.prefix, "bash", "-ec", script],
+        capture_output=True,
+        text=True,
+        timeout=120,
         env={**person.environment, "SSI": f"ssi exec -c {cluster.number}"},
-        cwd=person.home, check=True,
-    )  # fmt: skip
+        cwd=person.home,
+        check=True,
+    )
     return done.stdout
 
 
@@ -174,14 +186,26 @@ def test_many_at_once(trio: Cluster) -> None:
 
 
 GARBAGE = [
-    b"", b"\n\n\n", b"[]\n", b"{}\n", b"nonsense\n", b"\xff\xfe\x00\n", b'{"do": 3}\n',
-    b'{"do": "nope"}\n', b'{"do": "exec"}\n', b'{"do": "exec", "node": 0, "argv": []}\n',
+    b"",
+    b"\n\n\n",
+    b"[]\n",
+    b"{}\n",
+    b"nonsense\n",
+    b"\xff\xfe\x00\n",
+    b'{"do": 3}\n',
+    b'{"do": "nope"}\n',
+    b'{"do": "exec"}\n',
+    b'{"do": "exec", "node": 0, "argv": []}\n',
     b'{"do": "exec", "node": 1, "argv": "ls", "ramdisk": false}\n',
     b'{"do": "exec", "node": 1, "argv": [1], "ramdisk": false}\n',
-    b'{"do": "console", "node": 1}\n', b'{"do": "add", "nodes": [1, "2"]}\n',
-    b'{"do": "rm", "nodes": [128]}\n', b'{"do": "net", "faults": {"groups": 1}}\n',
-    b'{"do": "stop", "within_s": -1}\n', b"x" * 300_000, b"[" * 100_000 + b"\n",
-]  # fmt: skip
+    b'{"do": "console", "node": 1}\n',
+    b'{"do": "add", "nodes": [1, "2"]}\n',
+    b'{"do": "rm", "nodes": [128]}\n',
+    b'{"do": "net", "faults": {"groups": 1}}\n',
+    b'{"do": "stop", "within_s": -1}\n',
+    b"x" * 300_000,
+    b"[" * 100_000 + b"\n",
+]
 
 
 def test_garbage_on_the_control_socket_harms_nobody(trio: Cluster) -> None:

@@ -66,9 +66,10 @@ def test_it_hears_of_children_that_stayed(trio: Cluster, parent: Parent) -> None
     assert parent.ask("poll") == ["0", "0"]
     assert parent.where == "node2"
     for number, status in (
-        (signal.SIGSTOP, signal.SIGSTOP << 8 | 0x7F), (signal.SIGCONT, CONTINUED),
+        (signal.SIGSTOP, signal.SIGSTOP << 8 | 0x7F),
+        (signal.SIGCONT, CONTINUED),
         (signal.SIGTERM, signal.SIGTERM),
-    ):  # fmt: skip
+    ):
         trio.run(3, "kill", f"-{number}", child)
         assert parent.wait(child) == status
     assert parent.ask("poll") == ["none"]
@@ -185,9 +186,11 @@ def test_a_tree_moves_and_ends(trio: Cluster, start: str, steps: str) -> None:
 
 
 FAILURES = [
-    (2, "arrival-called criu"), (2, "arrival-restoring"),
-    (2, "arrival-ready criu"), (2, "arrival-ended criu"),
-]  # fmt: skip
+    (2, "arrival-called criu"),
+    (2, "arrival-restoring"),
+    (2, "arrival-ready criu"),
+    (2, "arrival-ended criu"),
+]
 """Where what goes wrong when what stood for a child is given up."""
 
 
@@ -332,8 +335,9 @@ def test_a_shell_script(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", "rm -f /root/family.fifo; mkfifo /root/family.fifo")
     process = trio.ssi.person.start(
         ["ssi", "exec", "-c", str(trio.number), "1", "--", *words],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-    )  # fmt: skip
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    )
     assert process.stdout
     assert process.stdin
     pid = process.stdout.readline().decode().strip()
@@ -371,8 +375,9 @@ def test_pipes_to_children_are_where_the_children_are(trio: Cluster) -> None:
     script = f"rm -f /root/x.fifo; mkfifo /root/x.fifo; exec 3<>/root/x.fifo; {PIPES}"
     process = trio.ssi.person.start(
         ["ssi", "exec", "-c", str(trio.number), "1", "--", "bash", "-c", script],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-    )  # fmt: skip
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    )
     assert process.stdout
     assert process.stdin
 

@@ -110,53 +110,115 @@ def calls(cluster: Cluster, node: int, uid: int, pid: int, *words: str) -> list[
 
 # The calls run in order, each on the state that the earlier calls have left.
 ATTRIBUTES = (
-    "os.sched_getaffinity(pid)", "os.sched_setaffinity(pid, {0})", "os.sched_getaffinity(pid)",
-    "os.sched_setaffinity(pid, {63})", "raw(203, pid, 8, None)", "raw(204, pid, 8, None)",
-    "raw(204, pid, 3, None)", "raw(203, pid, 8, 2**62 + 1)", "raw(204, pid, 8, 4096)",
-    "os.sched_getscheduler(pid)", "os.sched_getparam(pid).sched_priority",
-    "os.sched_setscheduler(pid, os.SCHED_BATCH, param(0))", "os.sched_getscheduler(pid)",
-    "os.sched_setscheduler(pid, os.SCHED_BATCH, param(1))", "raw(144, pid, 77, b'0000')",
-    "raw(144, pid, 0, None)", "raw(142, pid, None)", "raw(143, pid, None)",
-    "os.sched_setscheduler(pid, os.SCHED_FIFO, param(5))", "os.sched_getscheduler(pid)",
-    "os.sched_getparam(pid).sched_priority", "os.sched_setparam(pid, param(6))",
+    "os.sched_getaffinity(pid)",
+    "os.sched_setaffinity(pid, {0})",
+    "os.sched_getaffinity(pid)",
+    "os.sched_setaffinity(pid, {63})",
+    "raw(203, pid, 8, None)",
+    "raw(204, pid, 8, None)",
+    "raw(204, pid, 3, None)",
+    "raw(203, pid, 8, 2**62 + 1)",
+    "raw(204, pid, 8, 4096)",
+    "os.sched_getscheduler(pid)",
+    "os.sched_getparam(pid).sched_priority",
+    "os.sched_setscheduler(pid, os.SCHED_BATCH, param(0))",
+    "os.sched_getscheduler(pid)",
+    "os.sched_setscheduler(pid, os.SCHED_BATCH, param(1))",
+    "raw(144, pid, 77, b'0000')",
+    "raw(144, pid, 0, None)",
+    "raw(142, pid, None)",
+    "raw(143, pid, None)",
+    "os.sched_setscheduler(pid, os.SCHED_FIFO, param(5))",
+    "os.sched_getscheduler(pid)",
+    "os.sched_getparam(pid).sched_priority",
+    "os.sched_setparam(pid, param(6))",
     "os.sched_getparam(pid).sched_priority",
     "os.sched_setscheduler(pid, os.SCHED_OTHER, param(0))",
     "os.sched_setparam(pid, param(0))",
-    "resource.prlimit(pid, CORE)", "resource.prlimit(pid, CORE, (100, 200))",
-    "resource.prlimit(pid, CORE)", "resource.prlimit(pid, CORE, (100, 300))",
-    "resource.prlimit(pid, CORE, (50, 150))", "resource.prlimit(pid, CORE, (10, -1))",
-    "resource.prlimit(pid, FILES)[0] > 0", "raw(302, pid, 99, None, None)",
-    "raw(302, pid, CORE, None, None)", "raw(302, pid, CORE, 4096, None)",
+    "resource.prlimit(pid, CORE)",
+    "resource.prlimit(pid, CORE, (100, 200))",
+    "resource.prlimit(pid, CORE)",
+    "resource.prlimit(pid, CORE, (100, 300))",
+    "resource.prlimit(pid, CORE, (50, 150))",
+    "resource.prlimit(pid, CORE, (10, -1))",
+    "resource.prlimit(pid, FILES)[0] > 0",
+    "raw(302, pid, 99, None, None)",
+    "raw(302, pid, CORE, None, None)",
+    "raw(302, pid, CORE, 4096, None)",
     "os.sched_setscheduler(pid, os.SCHED_IDLE, param(0))",
-    "os.sched_setscheduler(pid, os.SCHED_OTHER, param(0))", "os.sched_getscheduler(pid)",
-)  # fmt: skip
+    "os.sched_setscheduler(pid, os.SCHED_OTHER, param(0))",
+    "os.sched_getscheduler(pid)",
+)
 
 
 # Policies by their structure, and the priority of input and output: class << 13 | level.
 STRUCTURES = (
-    "get_attr()", "get_attr(56)", "get_attr(1000)", "get_attr(4096)", "get_attr(4097)",
-    "get_attr(47)", "get_attr(0)", "raw(315, pid, None, 48, 0)", "raw(315, pid, 4096, 48, 0)",
-    "raw(315, pid, bytes(48), 48, 1)", "raw(314, pid, None, 0)", "raw(314, pid, 4096, 0)",
+    "get_attr()",
+    "get_attr(56)",
+    "get_attr(1000)",
+    "get_attr(4096)",
+    "get_attr(4097)",
+    "get_attr(47)",
+    "get_attr(0)",
+    "raw(315, pid, None, 48, 0)",
+    "raw(315, pid, 4096, 48, 0)",
+    "raw(315, pid, bytes(48), 48, 1)",
+    "raw(314, pid, None, 0)",
+    "raw(314, pid, 4096, 0)",
     "raw(314, pid, bytes(48), 1)",
-    "set_attr(os.SCHED_BATCH, 3)", "get_attr()", "set_attr(os.SCHED_BATCH, 3, size=0)",
-    "set_attr(os.SCHED_OTHER, 5, size=100)", "get_attr()", "set_attr(os.SCHED_OTHER, 4)",
-    "set_attr(os.SCHED_OTHER, -100)", "set_attr(0, 100)", "get_attr()",
-    "refused(struct.pack('=I', 47))", "refused(struct.pack('=I', 4097))",
-    "refused(struct.pack('=I99x', 104) + b'1')", "set_attr(0, 19, size=100, rest=b'1')",
-    "set_attr(77, 19)", "set_attr(2**31, 19)", "set_attr(os.SCHED_RESET_ON_FORK, 19)",
-    "set_attr(0, 19, priority=1)", "set_attr(1, 19)", "set_attr(1, 19, priority=100)",
+    "set_attr(os.SCHED_BATCH, 3)",
+    "get_attr()",
+    "set_attr(os.SCHED_BATCH, 3, size=0)",
+    "set_attr(os.SCHED_OTHER, 5, size=100)",
+    "get_attr()",
+    "set_attr(os.SCHED_OTHER, 4)",
+    "set_attr(os.SCHED_OTHER, -100)",
+    "set_attr(0, 100)",
+    "get_attr()",
+    "refused(struct.pack('=I', 47))",
+    "refused(struct.pack('=I', 4097))",
+    "refused(struct.pack('=I99x', 104) + b'1')",
+    "set_attr(0, 19, size=100, rest=b'1')",
+    "set_attr(77, 19)",
+    "set_attr(2**31, 19)",
+    "set_attr(os.SCHED_RESET_ON_FORK, 19)",
+    "set_attr(0, 19, priority=1)",
+    "set_attr(1, 19)",
+    "set_attr(1, 19, priority=100)",
     "set_attr(0, 19, flags=2**20)",
-    "set_attr(0, 0, flags=16)", "set_attr(77, 19, flags=8)", "get_attr()",
-    "set_attr(os.SCHED_FIFO, 0, 7)", "get_attr()", "set_attr(0, 0, 5, flags=8)", "get_attr()",
-    "set_attr(os.SCHED_RR, 0, 99, flags=16)", "get_attr()", "set_attr(0, 19)",
-    "set_attr(0, 19, flags=1)", "get_attr()", "set_attr(0, 19)", "get_attr()",
-    "set_attr(os.SCHED_IDLE)", "get_attr()", "set_attr(0, 19)", "get_attr()",
-    "raw(252, 1, pid)", "raw(251, 1, pid, 2 << 13 | 6)", "raw(252, 1, pid)",
-    "raw(251, 1, pid, 1 << 13 | 3)", "raw(252, 1, pid)", "raw(251, 1, pid, 3 << 13)",
-    "raw(252, 1, pid)", "raw(251, 1, pid, 4 << 13)", "raw(251, 1, pid, 1)",
-    "raw(251, 1, pid, -1)", "raw(251, 1, pid, 0)", "raw(252, 1, pid)", "raw(252, 9, pid)",
+    "set_attr(0, 0, flags=16)",
+    "set_attr(77, 19, flags=8)",
+    "get_attr()",
+    "set_attr(os.SCHED_FIFO, 0, 7)",
+    "get_attr()",
+    "set_attr(0, 0, 5, flags=8)",
+    "get_attr()",
+    "set_attr(os.SCHED_RR, 0, 99, flags=16)",
+    "get_attr()",
+    "set_attr(0, 19)",
+    "set_attr(0, 19, flags=1)",
+    "get_attr()",
+    "set_attr(0, 19)",
+    "get_attr()",
+    "set_attr(os.SCHED_IDLE)",
+    "get_attr()",
+    "set_attr(0, 19)",
+    "get_attr()",
+    "raw(252, 1, pid)",
+    "raw(251, 1, pid, 2 << 13 | 6)",
+    "raw(252, 1, pid)",
+    "raw(251, 1, pid, 1 << 13 | 3)",
+    "raw(252, 1, pid)",
+    "raw(251, 1, pid, 3 << 13)",
+    "raw(252, 1, pid)",
+    "raw(251, 1, pid, 4 << 13)",
+    "raw(251, 1, pid, 1)",
+    "raw(251, 1, pid, -1)",
+    "raw(251, 1, pid, 0)",
+    "raw(252, 1, pid)",
+    "raw(252, 9, pid)",
     "raw(251, 9, pid, 0)",
-)  # fmt: skip
+)
 
 
 @pytest.mark.parametrize("words", [ATTRIBUTES, STRUCTURES], ids=["numbers", "structures"])
@@ -179,18 +241,30 @@ def test_attributes_are_the_kernels_from_anywhere(
 
 
 def test_nobody_has_attributes(trio: Cluster) -> None:
-    words = ("os.sched_getaffinity(pid)", "os.sched_getscheduler(pid)", "raw(200, pid, 0)",
-             "resource.prlimit(pid, CORE)", "os.pidfd_open(pid)", "get_attr()", "set_attr(0)",
-             "raw(251, 1, pid, 0)", "raw(252, 1, pid)")  # fmt: skip
+    words = (
+        "os.sched_getaffinity(pid)",
+        "os.sched_getscheduler(pid)",
+        "raw(200, pid, 0)",
+        "resource.prlimit(pid, CORE)",
+        "os.pidfd_open(pid)",
+        "get_attr()",
+        "set_attr(0)",
+        "raw(251, 1, pid, 0)",
+        "raw(252, 1, pid)",
+    )
     for pid in ((3 << 15) + 32000, (99 << 15) + 5):
         assert calls(trio, 1, ROOT, pid, *words) == ["ESRCH"] * len(words)
 
 
 def test_a_thread_elsewhere(trio: Cluster, alices: Target) -> None:
-    words = ("raw(200, pid, 0)", "raw(200, pid, 99)",
-             f"os.sched_getaffinity(pid) == set(range({CPUS}))",
-             "os.sched_setscheduler(pid, 3, param(0))", "os.sched_getscheduler(pid)",
-             "raw(200, pid, signal.SIGUSR2)")  # fmt: skip
+    words = (
+        "raw(200, pid, 0)",
+        "raw(200, pid, 99)",
+        f"os.sched_getaffinity(pid) == set(range({CPUS}))",
+        "os.sched_setscheduler(pid, 3, param(0))",
+        "os.sched_getscheduler(pid)",
+        "raw(200, pid, signal.SIGUSR2)",
+    )
     assert calls(trio, 1, BOB, alices.thread, words[0], words[3]) == ["EPERM", "EPERM"]
     said = calls(trio, 1, ALICE, alices.thread, *words)
     assert said == ["0", "EINVAL", "True", "None", "3", "0"]
@@ -258,8 +332,10 @@ class Holder:
         words = ["ssi", "exec", "-c", str(cluster.number), str(node), "--"]
         self._process = cluster.ssi.person.start(
             [*words, "python3", "-c", HOLDS, str(pid)],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-        )  # fmt: skip
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
         assert self.next_line() == "no child\n"
 
     def next_line(self) -> str:
@@ -304,10 +380,16 @@ def test_who_may_send_by_a_descriptor_is_the_kernels_rule(trio: Cluster) -> None
     forged = "(18).to_bytes(4, 'little') + bytes(124)"
     queued = "(10).to_bytes(4, 'little') + bytes(4) + b'\\xff' * 4 + bytes(116)"
     words = (
-        sends(0), sends(10), sends(10, queued), sends(18, forged), sends(12, queued),
+        sends(0),
+        sends(10),
+        sends(10, queued),
+        sends(18, forged),
+        sends(12, queued),
         sends(0, flags=64),
-        "raw(434, pid, 1)", "raw(424, 0, 10, None, 0)", "raw(424, 99, 10, None, 0)",
-    )  # fmt: skip
+        "raw(434, pid, 1)",
+        "raw(424, 0, 10, None, 0)",
+        "raw(424, 99, 10, None, 0)",
+    )
     for owners in ((ROOT,) * 3, (ALICE,) * 3, (ROOT, ALICE, ALICE)):
         target = Target(trio, 2, *owners)
         for sender in (ROOT, ALICE, BOB):
@@ -362,8 +444,10 @@ def test_a_descriptor_of_a_process_that_runs_elsewhere_still(trio: Cluster) -> N
     for holder in holders:
         for number, state in ((signal.SIGSTOP, "T"), (signal.SIGCONT, "S")):
             assert holder.send(number) == "None\n"
-            wait_until(lambda state=state: trio.run(3, "ps", "-o", "s=", str(pid)) == f"{state}\n",  # type: ignore[misc]
-                       f"its state is {state}")  # fmt: skip
+            wait_until(
+                lambda state=state: trio.run(3, "ps", "-o", "s=", str(pid)) == f"{state}\n",  # type: ignore[misc]
+                f"its state is {state}",
+            )
     assert holders[1].send(signal.SIGTERM) == "None\n"
     for holder in holders:
         holder.wait()

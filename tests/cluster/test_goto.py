@@ -106,9 +106,11 @@ def test_written_by_somebody_on_any_node(trio: Cluster, sleeper: str) -> None:
 
 def test_what_is_refused(trio: Cluster, sleeper: str) -> None:
     for text, words in (
-        ("x", "Invalid argument"), ("0", "Invalid argument"), ("128", "Invalid argument"),
+        ("x", "Invalid argument"),
+        ("0", "Invalid argument"),
+        ("128", "Invalid argument"),
         ("99", "Host is down"),
-    ):  # fmt: skip
+    ):
         for node in (1, 2):
             assert words in goto(trio, node, sleeper, text).err
     assert "Device or resource busy" in goto(trio, 1, "1", 2).err
@@ -140,13 +142,21 @@ def test_written_by_itself(trio: Cluster) -> None:
     lines = out.decode().splitlines()
     pid = lines.pop(0)
     assert lines == [
-        "there node2", "there node2", "there node3", "there node1", "there node3", "there node2",
-        "there node3", "there node1",
-        "UsageError 0 is not a node number node1", "CannotMove Host is down node1",
-        f"CannotMove {ELSEWHERE} node1", f"CannotMove {ELSEWHERE} node1",
+        "there node2",
+        "there node2",
+        "there node3",
+        "there node1",
+        "there node3",
+        "there node2",
+        "there node3",
+        "there node1",
+        "UsageError 0 is not a node number node1",
+        "CannotMove Host is down node1",
+        f"CannotMove {ELSEWHERE} node1",
+        f"CannotMove {ELSEWHERE} node1",
         "there node2",
         *lines[-1:],
-    ]  # fmt: skip
+    ]
     assert lines[-1].startswith("CannotMove descriptor ")
     assert "is a TCP socket that listens on port" in lines[-1]
     # Each request was one move, even if an obstacle made it fail: the target prepares while the

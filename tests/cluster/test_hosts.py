@@ -26,14 +26,23 @@ def test_a_home_with_a_space_a_comma_and_a_colon_and_the_least_memory(ssi: Ssi) 
     person, images = ssi.person, ssi.images
     home = person.home / "Ann, B: C"
     environment = {
-        **person.environment, "HOME": str(home), "XDG_STATE_HOME": f"{home}/state",
-        "XDG_RUNTIME_DIR": f"{home}/r", "TMPDIR": f"{home}/tmp",
-    }  # fmt: skip
+        **person.environment,
+        "HOME": str(home),
+        "XDG_STATE_HOME": f"{home}/state",
+        "XDG_RUNTIME_DIR": f"{home}/r",
+        "TMPDIR": f"{home}/tmp",
+    }
     words = map(str, (images.kernel, images.ramdisk, images.root))
     done = subprocess.run(
-        [*person.prefix, "sh", "-c", ODD_HOME, "sh", *words], env=environment, cwd=person.home,
-        stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=COMMAND_S, check=False,
-    )  # fmt: skip
+        [*person.prefix, "sh", "-c", ODD_HOME, "sh", *words],
+        env=environment,
+        cwd=person.home,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=COMMAND_S,
+        check=False,
+    )
     assert (done.returncode, done.stdout) == (0, f"42\n{512 << 20}\n"), done.stderr
     assert "96 MB of memory are too little for a node: each node gets 128 MB" in done.stderr
 
@@ -54,10 +63,15 @@ def test_a_node_needs_no_room_in_a_containers_dev_shm(ssi: Ssi) -> None:
     alone = ["unshare", "--user", "--map-root-user", "--mount"]
     words = ssi.images.options
     done = subprocess.run(
-        [*person.prefix, *alone, "sh", "-c", SMALL_SHM, "sh", *words], env=environment,
-        cwd=person.home, stdin=subprocess.DEVNULL, capture_output=True, text=True,
-        timeout=COMMAND_S, check=False,
-    )  # fmt: skip
+        [*person.prefix, *alone, "sh", "-c", SMALL_SHM, "sh", *words],
+        env=environment,
+        cwd=person.home,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=COMMAND_S,
+        check=False,
+    )
     if done.returncode == 99 or done.stderr.startswith("unshare:"):
         pytest.skip("no user namespace in which a small /dev/shm could be mounted: allow them")
     assert (done.returncode, done.stdout) == (0, "200\n"), done.stderr

@@ -53,9 +53,12 @@ STATUSES = {"bin/ssi doctor": ("0", "1"), PANIC: ("69",), "migrate --check 39050
 one process cannot move."""
 
 WAITS = {
-    "l.sem_wait": "/dev/shm/sem.gate", 'l.bind("/root/files")': "/root/files",
-    'l.bind("/root/pipes")': "/root/pipes", "nc -lU": "/root/letters", ">/fifo": "/fifo",
-}  # fmt: skip
+    "l.sem_wait": "/dev/shm/sem.gate",
+    'l.bind("/root/files")': "/root/files",
+    'l.bind("/root/pipes")': "/root/pipes",
+    "nc -lU": "/root/letters",
+    ">/fifo": "/fifo",
+}
 """In commands that wait for what is typed elsewhere, and what is there once they do."""
 
 

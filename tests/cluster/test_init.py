@@ -94,14 +94,20 @@ def test_a_service_runs_once_and_again_when_it_ends(trio: Cluster) -> None:
 
 
 def test_the_next_init_node_takes_over(trio: Cluster) -> None:
-    add_entries(trio, f"sv:3:respawn:{SERVICE} a", f"on:3:once:{SERVICE} b",
-                f"wt:3:wait:/bin/sh -c 'echo waited >>{RUNS}'")  # fmt: skip
+    add_entries(
+        trio,
+        f"sv:3:respawn:{SERVICE} a",
+        f"on:3:once:{SERVICE} b",
+        f"wt:3:wait:/bin/sh -c 'echo waited >>{RUNS}'",
+    )
     first = init_node(trio)
     wait_until(lambda: len(read(trio, RUNS)) == 3, "all have run")
     trio.crash(first)
     left = sorted({1, 2, 3} - {first})
-    wait_until(lambda: {row["init_node"] for row in trio.status().values()} == {left[0]},
-               "there is another init node")  # fmt: skip
+    wait_until(
+        lambda: {row["init_node"] for row in trio.status().values()} == {left[0]},
+        "there is another init node",
+    )
     # The new init node restarts the entries that were still running, but no finished entry.
     wait_until(lambda: services(trio) == [(left[0], "a"), (left[0], "b")], "services run there")
     assert sorted(read(trio, RUNS)) == sorted(
@@ -136,8 +142,11 @@ def test_entries_say_where_they_run(trio: Cluster) -> None:
 
 
 def test_what_is_waited_for_comes_first(trio: Cluster) -> None:
-    add_entries(trio, "fi:3:wait:/bin/sh -c 'mkfifo /run/gate; read x </run/gate'",
-                f"sv:3:respawn@all:{SERVICE} a")  # fmt: skip
+    add_entries(
+        trio,
+        "fi:3:wait:/bin/sh -c 'mkfifo /run/gate; read x </run/gate'",
+        f"sv:3:respawn@all:{SERVICE} a",
+    )
     where = init_node(trio)
     trio.run(where, "sh", "-c", "until [ -p /run/gate ]; do sleep 0.1; done")
     assert services(trio) == []
@@ -146,8 +155,12 @@ def test_what_is_waited_for_comes_first(trio: Cluster) -> None:
 
 
 def test_runlevels(trio: Cluster) -> None:
-    add_entries(trio, f"a:3:respawn:{SERVICE} three", f"b:4:respawn:{SERVICE} four",
-                f"c:34:respawn:{SERVICE} both")  # fmt: skip
+    add_entries(
+        trio,
+        f"a:3:respawn:{SERVICE} three",
+        f"b:4:respawn:{SERVICE} four",
+        f"c:34:respawn:{SERVICE} both",
+    )
     where = init_node(trio)
     wait_until(lambda: services(trio) == [(where, "both"), (where, "three")], "runlevel 3")
     trio.run(2, "telinit", "4")
@@ -178,9 +191,22 @@ def test_an_entry_that_ends_at_once_rests(trio: Cluster) -> None:
     add_entries(trio, f"ba:3:respawn:/bin/sh -c 'echo bad >>{RUNS}'")
     where = init_node(trio)
     wait_until(lambda: len(read(trio, RUNS)) >= 10, "it is started again and again")
-    wait_until(lambda: "ends as soon as it begins" in
-               trio.ssi("exec", "-c", str(trio.number), "--ramdisk", str(where), "--",
-                        "cat", "/run/ssi/ssid.log"), "init has had enough")  # fmt: skip
+    wait_until(
+        lambda: (
+            "ends as soon as it begins"
+            in trio.ssi(
+                "exec",
+                "-c",
+                str(trio.number),
+                "--ramdisk",
+                str(where),
+                "--",
+                "cat",
+                "/run/ssi/ssid.log",
+            )
+        ),
+        "init has had enough",
+    )
     assert len(read(trio, RUNS)) == 10
 
 
@@ -207,7 +233,9 @@ def test_scripts_run_once_for_each_node_that_comes_or_is_lost(trio: Cluster) -> 
     wait_until(trio.is_settled, "the node is DOWN")
     lines = [line.split() for line in read(trio, EVENTS)]
     assert [line[:2] for line in lines] == [
-        ["rc.nodedown", str(other)], ["rc.nodeup", str(other)], ["rc.nodedown", str(where)]
-    ]  # fmt: skip
+        ["rc.nodedown", str(other)],
+        ["rc.nodeup", str(other)],
+        ["rc.nodedown", str(where)],
+    ]
     numbers = [int(line[2]) for line in lines]
     assert numbers == sorted(set(numbers))

@@ -127,10 +127,13 @@ def test_an_add_that_ends_leaves_the_others_alone(
     words = ["ssi", "add", str(trio.number), "4", "5"]
     adding = trio.ssi.person.start(words, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE)
     wait_until(
-        lambda: PHASES.index(trio.status().get(4, {"state": "booting"})["state"])
-        >= PHASES.index(moment) and 4 in trio.status(),
+        lambda: (
+            PHASES.index(trio.status().get(4, {"state": "booting"})["state"])
+            >= PHASES.index(moment)
+            and 4 in trio.status()
+        ),
         "node4 is so far",
-    )  # fmt: skip
+    )
     adding.send_signal(how)
     _, said = adding.communicate(timeout=30)
     assert b"Traceback" not in said

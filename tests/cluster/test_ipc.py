@@ -277,10 +277,14 @@ def test_all_are_counted_and_removed_by_index(trio: Cluster, key: int) -> None:
         queue = actors[0].do("msgget", key, CREAT | 0o600)
         used = trio.run(2, "ipcs", "-u")
         for line in (
-            "allocated queues = 4", "used headers = 3", "used space = 36 bytes",
-            "used arrays = 3", "allocated semaphores = 6", "segments allocated 3",
+            "allocated queues = 4",
+            "used headers = 3",
+            "used space = 36 bytes",
+            "used arrays = 3",
+            "allocated semaphores = 6",
+            "segments allocated 3",
             "pages allocated 6",
-        ):  # fmt: skip
+        ):
             assert line in used, used
         # A user who may not read an object does not see it listed.
         actors[2].do("become", NOBODY)

@@ -253,8 +253,10 @@ def test_only_what_floats_is_moved(trio: Cluster) -> None:
     trio.boot(node)
     (third,) = {1, 2, 3} - {node, other}
     trio.run(other, "migrate", str(third), str(number))
-    wait_until(lambda: slot(trio, "floats")["node"] == third or slot(trio, "floats")["errors"],
-               "the departure is noticed")  # fmt: skip
+    wait_until(
+        lambda: slot(trio, "floats")["node"] == third or slot(trio, "floats")["errors"],
+        "the departure is noticed",
+    )
     assert slot(trio, "floats")["errors"] == 0
     assert wait_running(trio, "floats") == (third, number)
 

@@ -20,10 +20,19 @@ from support.power import crash_after
 
 CASES = PATCHES / "upstream"
 ALONE = (
-    "uml-read-last-page", "uml-thread-area-eio", "uml-relay-breakpoint", "uml-alternate-stack",
-    "uml-line-throttle", "uml-map-count", "uml-fork-refused", "uml-user-time", "uml-no-call",
-    "uml-clear-flags", "uml-disk-short-read", "fifo-nowait",
-)  # fmt: skip
+    "uml-read-last-page",
+    "uml-thread-area-eio",
+    "uml-relay-breakpoint",
+    "uml-alternate-stack",
+    "uml-line-throttle",
+    "uml-map-count",
+    "uml-fork-refused",
+    "uml-user-time",
+    "uml-no-call",
+    "uml-clear-flags",
+    "uml-disk-short-read",
+    "fifo-nowait",
+)
 ON_GFS2 = (
     "gfs2-read-directory",
     "gfs2-fsync-flush",
@@ -33,9 +42,11 @@ ON_GFS2 = (
     "dlm-plock-first",
 )
 
-APART = ("unshare", "--map-current-user") if os.getuid() else (
-    "setpriv", "--reuid=65533", "--inh-caps=+dac_override", "--ambient-caps=+dac_override",
-)  # fmt: skip
+APART = (
+    ("unshare", "--map-current-user")
+    if os.getuid()
+    else ("setpriv", "--reuid=65533", "--inh-caps=+dac_override", "--ambient-caps=+dac_override")
+)
 """Runs a command whose processes are counted apart from the tests'. No limit holds for root."""
 
 
@@ -60,9 +71,13 @@ def booted(kernel: Path, init: bytes, directory: Path) -> Iterator[subprocess.Po
     words.append("ubda=disk")
     # uml-fork-refused needs the limit.
     with subprocess.Popen(
-        [*APART, "prlimit", "--nproc=64", kernel, *words, "quiet"], cwd=directory,
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, start_new_session=True,
-    ) as process:  # fmt: skip
+        [*APART, "prlimit", "--nproc=64", kernel, *words, "quiet"],
+        cwd=directory,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        bufsize=0,
+        start_new_session=True,
+    ) as process:
         try:
             yield process
         finally:

@@ -75,10 +75,18 @@ def is_missing(cluster: Cluster, node: int, pid: str) -> bool:
     "what",
     [
         pytest.param("read", marks=pytest.mark.short),
-        "write", "threads", "several", "protect", "fork", "remap", "signals", "calls",
-        "start", *slowly("scattered"),
+        "write",
+        "threads",
+        "several",
+        "protect",
+        "fork",
+        "remap",
+        "signals",
+        "calls",
+        "start",
+        *slowly("scattered"),
     ],
-)  # fmt: skip
+)
 def test_all_of_it_is_there(trio: Cluster, what: str) -> None:
     with held(trio, what, SOME_MIB.get(what, MIB)) as (pid, process):
         trio.run(3, "migrate", "2", pid)

@@ -415,12 +415,15 @@ def test_nothing_swings(calm_trio: Cluster) -> None:
 @pytest.mark.parametrize(
     ("command", "said"),
     [
-        ("loadlevel -a maybe", "invalid choice"), ("loadlevel -n 2 maybe", "neither on nor off"),
-        ("loadlevel why me", "'me' is no PID"), ("loadlevel why 999999", "there is no process"),
-        ("loadlevel where", "'where' is not understood"), ("loads -n 99", "nothing is known of"),
+        ("loadlevel -a maybe", "invalid choice"),
+        ("loadlevel -n 2 maybe", "neither on nor off"),
+        ("loadlevel why me", "'me' is no PID"),
+        ("loadlevel why 999999", "there is no process"),
+        ("loadlevel where", "'where' is not understood"),
+        ("loads -n 99", "nothing is known of"),
         ("runuser -u nobody loadlevel -- -a off", "only root may switch"),
     ],
-)  # fmt: skip
+)
 def test_wrong_words(trio: Cluster, command: str, said: str) -> None:
     done = trio.try_run(1, *command.split())
     assert done.status != 0

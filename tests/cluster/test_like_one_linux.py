@@ -44,8 +44,10 @@ def check_outcomes(trio, names):
     found = {how: run_suite(trio, how, names) for how in ("placed", "moved")}
     wrong = [
         f"{how}: {name}: {its[name]}"
-        for how, its in found.items() for name in passed if its[name][0] != "passed"
-    ]  # fmt: skip
+        for how, its in found.items()
+        for name in passed
+        if its[name][0] != "passed"
+    ]
     assert not wrong, "\n".join(wrong)
 
 
@@ -67,12 +69,29 @@ mkdir -p coreutils
 tar -C coreutils --strip-components=1 --wildcards -xf *.orig.tar.xz '*/tests' '*/init.cfg'
 """
 SCRIPTS = (
-    "cat/cat-buf", "cat/cat-self", "cp/cp-parents", "cp/sparse-to-pipe", "dd/misc", "dd/reblock",
-    "dd/not-rewound", "dd/skip-seek2", "head/head-pos", "misc/nohup", "misc/sync", "misc/tee",
-    "nice/nice", "rm/deep-1", "seq/seq-epipe",
-    "split/filter", "stat/stat-hyphen", "tail/pid-pipe", "tail/pipe-f2", "tail/start-middle",
-    "touch/fifo", "wc/wc-files0",
-)  # fmt: skip
+    "cat/cat-buf",
+    "cat/cat-self",
+    "cp/cp-parents",
+    "cp/sparse-to-pipe",
+    "dd/misc",
+    "dd/reblock",
+    "dd/not-rewound",
+    "dd/skip-seek2",
+    "head/head-pos",
+    "misc/nohup",
+    "misc/sync",
+    "misc/tee",
+    "nice/nice",
+    "rm/deep-1",
+    "seq/seq-epipe",
+    "split/filter",
+    "stat/stat-hyphen",
+    "tail/pid-pipe",
+    "tail/pipe-f2",
+    "tail/start-middle",
+    "touch/fifo",
+    "wc/wc-files0",
+)
 
 
 @pytest.mark.timeout(1800)

@@ -30,9 +30,13 @@ FD = among(10, 10, 11, 12, 13)
 FILE = FD | NAME
 SIZE = among(1, 4096, 20000)
 FLAGS = among(
-    os.O_RDONLY, os.O_RDWR | os.O_CREAT, os.O_RDWR | os.O_TRUNC, os.O_RDWR | os.O_DIRECT,
-    os.O_RDWR | os.O_CREAT | os.O_EXCL, os.O_RDWR | os.O_APPEND | os.O_DIRECT,
-)  # fmt: skip
+    os.O_RDONLY,
+    os.O_RDWR | os.O_CREAT,
+    os.O_RDWR | os.O_TRUNC,
+    os.O_RDWR | os.O_DIRECT,
+    os.O_RDWR | os.O_CREAT | os.O_EXCL,
+    os.O_RDWR | os.O_APPEND | os.O_DIRECT,
+)
 LOCKS = among(fcntl.F_SETLK, fcntl.F_GETLK, fcntl.F_OFD_SETLK)
 ARGUMENTS = {
     "getcwd": (),

@@ -82,10 +82,13 @@ def running(
 @pytest.mark.parametrize("kind", ["tcp", "udp"])
 @pytest.mark.parametrize(
     ("bound", "asked", "seen"),
-    [("127.0.0.1", "127.0.0.1", "127.0.0.1"), ("::1", "::1", "::1"),
-     ("::", "0.0.0.0", "::ffff:127.0.0.1"),
-     pytest.param("0.0.0.0", "::ffff:127.0.0.1", "127.0.0.1", marks=pytest.mark.slow)],
-)  # fmt: skip
+    [
+        ("127.0.0.1", "127.0.0.1", "127.0.0.1"),
+        ("::1", "::1", "::1"),
+        ("::", "0.0.0.0", "::ffff:127.0.0.1"),
+        pytest.param("0.0.0.0", "::ffff:127.0.0.1", "127.0.0.1", marks=pytest.mark.slow),
+    ],
+)
 def test_a_server_sees_a_local_client(
     trio: Cluster, kind: str, bound: str, asked: str, seen: str
 ) -> None:

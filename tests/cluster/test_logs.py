@@ -58,8 +58,10 @@ def test_a_crash_as_all_saw_it(trio: Cluster) -> None:
 def test_follows_until_interrupted(trio: Cluster) -> None:
     following = trio.ssi.person.start(
         ["ssi", "logs", "-c", str(trio.number), "-f", "-n", "0", "--json"],
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-    )  # fmt: skip
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
     assert following.stdout is not None
     # Twice, as nothing tells when `ssi logs` has begun to follow.
     for _ in range(2):
@@ -80,8 +82,11 @@ def test_ends_when_nobody_reads_any_more(trio: Cluster) -> None:
     words = f"ssi logs -c {trio.number} -f"
     done = subprocess.run(
         [*trio.ssi.person.prefix, "sh", "-c", f"({words}; echo $? >&2) | head -n1"],
-        env=trio.ssi.person.environment, capture_output=True, timeout=60, check=True,
-    )  # fmt: skip
+        env=trio.ssi.person.environment,
+        capture_output=True,
+        timeout=60,
+        check=True,
+    )
     assert done.stderr == b"141\n"
     assert len(done.stdout.splitlines()) == 1
 
@@ -93,8 +98,9 @@ CHATTER = "seq 3000 | sed 's/.*/chatter & of a daemon/' >>{}"
 def test_a_daemon_that_says_too_much_is_cut(trio: Cluster) -> None:
     """The wire that fencing needs stays free, and the log on the root is complete."""
     log = "/run/ssi/daemons.log"
-    trio.ssi("exec", "-c", str(trio.number), "--ramdisk", "2", "--", "sh", "-c",
-             CHATTER.format(log))  # fmt: skip
+    trio.ssi(
+        "exec", "-c", str(trio.number), "--ramdisk", "2", "--", "sh", "-c", CHATTER.format(log)
+    )
     wait_until(lambda: any("lines left out" in row["text"] for row in rows(trio, "2")), "the note")
     count = sum("chatter" in row["text"] for row in rows(trio, "2"))
     assert 100 < count < 2000

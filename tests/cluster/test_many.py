@@ -91,8 +91,12 @@ def test_two_hundred_commands_a_minute_for_ten_minutes(trio: Cluster) -> None:
     assert done.status == 0
     assert len(done.out.splitlines()) == 1, done
     settle(trio, before, more=0)
-    logger.info("%s; descriptors %s, then %s", done.out.strip(), before,
-                {node: count(trio, node)[-1] for node in before})  # fmt: skip
+    logger.info(
+        "%s; descriptors %s, then %s",
+        done.out.strip(),
+        before,
+        {node: count(trio, node)[-1] for node in before},
+    )
 
 
 @pytest.mark.slow
@@ -103,10 +107,11 @@ def test_five_thousand_processes_are_seen_and_killed(trio: Cluster, tmp_path: Pa
     running = [
         trio.ssi.person.start(
             [*words, str(node), "--", many, "1670"],
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
         )
         for node in (1, 2, 3)
-    ]  # fmt: skip
+    ]
     for process in running:
         assert process.stdout
         assert process.stdout.readline() == b"1670\n"

@@ -221,9 +221,13 @@ def check_whole(pair: Pair) -> None:
 
 
 FAULTS = (
-    "departure-dumped", "departure-ready", "departure-committed", "arrival-begun",
-    "departure-sent criu", "arrival-ready",
-)  # fmt: skip
+    "departure-dumped",
+    "departure-ready",
+    "departure-committed",
+    "arrival-begun",
+    "departure-sent criu",
+    "arrival-ready",
+)
 
 
 @pytest.mark.slow
@@ -270,17 +274,21 @@ def test_the_node_of_the_other_end_dies(trio: Cluster) -> None:
         trio.run(1, "sh", "-c", f"cd /; {begin}")
     listed = ("ps", "-C", "python3", "-o", "stat=,args=")
     wait_until(
-        lambda: sum(
-            line.startswith("T") and "dies.py" in line
-            for line in trio.try_run(2, *listed).out.splitlines()
-        ) == len(KINDS),
+        lambda: (
+            sum(
+                line.startswith("T") and "dies.py" in line
+                for line in trio.try_run(2, *listed).out.splitlines()
+            )
+            == len(KINDS)
+        ),
         "both are away",
-    )  # fmt: skip
+    )
     trio.crash(1)
     wait_until(
-        lambda: len(trio.try_run(3, "cat", OVER).out.split()) == len(KINDS), "they hear",
+        lambda: len(trio.try_run(3, "cat", OVER).out.split()) == len(KINDS),
+        "they hear",
         timeout=120,
-    )  # fmt: skip
+    )
     # As in one kernel the end is a reset if something was still to be read there.
     ends = set(trio.run(3, "cat", OVER).split())
     assert ends in ({"ECONNREFUSED", "EPIPE"}, {"ECONNREFUSED", "ECONNRESET"})

@@ -193,11 +193,14 @@ os.posix_spawn("/bin/true", ["true"], {}, file_actions=[
     [
         (["python3", "-c", LOST_FIRST], "Z", "its first thread has ended, and others run"),
         (["python3", "-c", IN_VFORK], "D", "the process waits for a child made by vfork"),
-        (["setpriv", "--bounding-set", "-setpcap", "sleep", "1000"], "S",
-         "the process has dropped CAP_SETPCAP, and so could not come home"),
+        (
+            ["setpriv", "--bounding-set", "-setpcap", "sleep", "1000"],
+            "S",
+            "the process has dropped CAP_SETPCAP, and so could not come home",
+        ),
     ],
     ids=["thread", "vfork", "capability"],
-)  # fmt: skip
+)
 def test_who_stays_is_told_why(trio: Cluster, words: list[str], state: str, reason: str) -> None:
     script = 'setsid "$@" >/dev/null 2>&1 </dev/null & echo $!'
     pid = trio.run(1, "sh", "-c", script, "sh", *words).strip()
@@ -288,8 +291,11 @@ def test_what_it_has_open_is_removed_and_renamed_on_another_node(trio: Cluster) 
     )
     assert trio.run(2, "cat", "/root/renamed/replaced") == "new\n"
     assert trio.run(2, "ls", "-A", "/root/renamed").split() == [
-        "kept", "other", "renamed.1", "replaced",
-    ]  # fmt: skip
+        "kept",
+        "other",
+        "renamed.1",
+        "replaced",
+    ]
     trio.run(2, "rm", "-r", "/root/renamed")
 
 

@@ -96,9 +96,10 @@ def list_cases(kind: str) -> list[Case]:
     """Return all cases of a kind, in the order of a move."""
     return [
         Case(way, point, kind, outcomes[kind][way])
-        for way in WAYS for point, outcomes in POINTS.items()
+        for way in WAYS
+        for point, outcomes in POINTS.items()
         if way in outcomes.get(kind, {})
-    ]  # fmt: skip
+    ]
 
 
 @pytest.fixture(scope="module")
@@ -178,9 +179,10 @@ def check_cases(trio: Cluster, cases: list[Case], *words: str) -> None:
     # pytest would show only the first lines.
     assert len(said) == len(cases) + 1, "\n".join(said[-20:])
     wrong = {
-        case: line for case, line in zip(cases, said, strict=False)
+        case: line
+        for case, line in zip(cases, said, strict=False)
         if line.partition(" (")[0] != case.outcome_said
-    }  # fmt: skip
+    }
     assert not wrong
     check_settled(trio)
 
@@ -283,17 +285,26 @@ class Counter:
 SOURCE, TARGET, HOME = "source", "target", "home"
 
 DEATHS = [
-    ("away", "arrival-begun", TARGET, STAYS), ("away", "arrival-ready", TARGET, STAYS),
-    ("away", "arrival-ended", TARGET, ENDS), ("away", "departure-ready", SOURCE, MOVES),
-    ("away", "departure-dumped", SOURCE, ENDS), ("on", "departure-dumped", SOURCE, ENDS),
-    ("on", "departure-ready", SOURCE, ENDS), ("on", "departure-done", SOURCE, MOVES),
-    ("on", "departure-dumped", HOME, MOVES), ("on", "departure-ready", HOME, MOVES),
-    ("on", "departure-committed", HOME, MOVES), ("on", "arrival-ready", TARGET, STAYS),
-    ("on", "arrival-ended", TARGET, ENDS), ("home", "departure-dumped", SOURCE, ENDS),
-    ("home", "departure-ready", SOURCE, MOVES), ("home", "departure-done", SOURCE, MOVES),
-    ("home", "arrival-begun", TARGET, STAYS), ("home", "arrival-restoring", TARGET, STAYS),
+    ("away", "arrival-begun", TARGET, STAYS),
+    ("away", "arrival-ready", TARGET, STAYS),
+    ("away", "arrival-ended", TARGET, ENDS),
+    ("away", "departure-ready", SOURCE, MOVES),
+    ("away", "departure-dumped", SOURCE, ENDS),
+    ("on", "departure-dumped", SOURCE, ENDS),
+    ("on", "departure-ready", SOURCE, ENDS),
+    ("on", "departure-done", SOURCE, MOVES),
+    ("on", "departure-dumped", HOME, MOVES),
+    ("on", "departure-ready", HOME, MOVES),
+    ("on", "departure-committed", HOME, MOVES),
+    ("on", "arrival-ready", TARGET, STAYS),
+    ("on", "arrival-ended", TARGET, ENDS),
+    ("home", "departure-dumped", SOURCE, ENDS),
+    ("home", "departure-ready", SOURCE, MOVES),
+    ("home", "departure-done", SOURCE, MOVES),
+    ("home", "arrival-begun", TARGET, STAYS),
+    ("home", "arrival-restoring", TARGET, STAYS),
     ("home", "arrival-ended", TARGET, ENDS),
-]  # fmt: skip
+]
 """Which node dies at a point of the daemon's there (of the source's, for the home), and what comes
 of the process. What ends with the node that it came from ends with its parent."""
 

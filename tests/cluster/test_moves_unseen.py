@@ -13,11 +13,13 @@ pytestmark = pytest.mark.short
 @pytest.mark.parametrize(
     "case",
     [
-        "collected_stops", "shared_flock", "spliced_pipes",
+        "collected_stops",
+        "shared_flock",
+        "spliced_pipes",
         *slowly("pending_stops", "quick_stops", "full_connection", "closed_pair"),
         *slowly("alarms", "posix_timers", "left_writer", "spliced_to_limit"),
     ],
-)  # fmt: skip
+)
 def test_the_output_is_that_of_one_node(trio, case):
     words = "timeout", "90", "python3", "-uc", (TOP / "tests/programs/travels.py").read_text(), case
     assert trio.run(1, *words, "2", "3", "1") == trio.run(1, *words)

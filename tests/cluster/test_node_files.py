@@ -29,8 +29,11 @@ def test_what_is_run_here_is_seen_there(trio: Cluster) -> None:
     assert trio.try_run(2, "cat", "/run/node/mine").status == 1
     assert trio.run(2, "cat", "/cluster/node1/run/mine") == "1\n"
     assert trio.run(1, "stat", "-Lc", "%a %U", "/run", "/run/lock").split() == [
-        "755", "root", "1777", "root",
-    ]  # fmt: skip
+        "755",
+        "root",
+        "1777",
+        "root",
+    ]
     assert trio.run(1, "stat", "-Lc", "%a %G", "/run/utmp").split() == ["664", "utmp"]
 
 
@@ -68,13 +71,16 @@ def test_run_is_fit_for_what_programs_do_there(trio: Cluster, directory: str) ->
 
 def test_a_socket_of_another_node_is_refused(trio: Cluster) -> None:
     trio.python(1, "import socket; socket.socket(socket.AF_UNIX).bind('/run/node/other')")
-    tried = trio.python(2, """
+    tried = trio.python(
+        2,
+        """
 import socket
 try:
     socket.socket(socket.AF_UNIX).connect("/cluster/node1/run/other")
 except OSError as error:
     print(error.strerror)
-""")  # fmt: skip
+""",
+    )
     assert tried == "Connection refused\n"
     trio.run(1, "rm", "/run/node/other")
 

@@ -182,11 +182,15 @@ def test_a_removed_file_ends_its_watch(trio: Cluster) -> None:
     watcher = Watcher(trio, 1, CHANGES, f"{DIRECTORY}/file", f"{DIRECTORY}/inner")
     trio.run(2, "sh", "-c", f"rm {DIRECTORY}/file; rmdir {DIRECTORY}/inner")
     heard = [watcher.hear() for _ in range(5)]
-    assert sorted(heard) == sorted([
-        f"{DIRECTORY}/file ATTRIB - 0",
-        f"{DIRECTORY}/file DELETE_SELF - 0", f"{DIRECTORY}/file IGNORED - 0",
-        f"{DIRECTORY}/inner DELETE_SELF - 0", f"{DIRECTORY}/inner IGNORED - 0",
-    ])  # fmt: skip
+    assert sorted(heard) == sorted(
+        [
+            f"{DIRECTORY}/file ATTRIB - 0",
+            f"{DIRECTORY}/file DELETE_SELF - 0",
+            f"{DIRECTORY}/file IGNORED - 0",
+            f"{DIRECTORY}/inner DELETE_SELF - 0",
+            f"{DIRECTORY}/inner IGNORED - 0",
+        ]
+    )
 
 
 def test_daemons_that_are_killed_lose_nothing(trio: Cluster) -> None:

@@ -120,11 +120,15 @@ def test_json_has_a_row_for_each_node(trio: Cluster) -> None:
     result = trio.try_run(1, "onall", "--json", "hostname; echo e >&2; [ $(hostname) != node2 ]")
     assert json.loads(result.out) == [
         {
-            "node": node, "status": int(node == 2), "error": None,
-            "stdout": f"node{node}\n", "stderr": "e\n", "truncated": False,
+            "node": node,
+            "status": int(node == 2),
+            "error": None,
+            "stdout": f"node{node}\n",
+            "stderr": "e\n",
+            "truncated": False,
         }
         for node in (1, 2, 3)
-    ]  # fmt: skip
+    ]
     assert result.status == 1
 
 

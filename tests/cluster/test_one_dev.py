@@ -86,8 +86,9 @@ class Visitor(Actor):
         exec_ = ["ssi", "exec", "-c", str(self.cluster.number), str(via), "--"]
         return self.cluster.ssi.person.start(
             [*exec_, "python3", "-c", BRIDGE, f"192.168.50.{self.node}", port],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-        )  # fmt: skip
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
 
 
 @pytest.fixture(scope="module")
@@ -161,8 +162,10 @@ def test_names_are_those_of_home(trio: Cluster) -> None:
     there = set(trio.run(1, "ls", "/dev").split())
     assert set(trio.run(1, "onnode", "2", "ls", "/dev").split()) == there
     listed = trio.run(1, "ls", "-l", DISK, "/dev/console", "/dev/null", "/dev/stdin")
-    assert trio.run(1, "onnode", "3", "ls", "-l", DISK, "/dev/console", "/dev/null",
-                    "/dev/stdin") == listed  # fmt: skip
+    assert (
+        trio.run(1, "onnode", "3", "ls", "-l", DISK, "/dev/console", "/dev/null", "/dev/stdin")
+        == listed
+    )
     drop = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
     assert "denied" in trio.try_run(1, *drop, "onnode", "2", *read).err
     assert "Read-only" in trio.try_run(1, "onnode", "2", "touch", "/dev/new").err

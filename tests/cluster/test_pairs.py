@@ -242,10 +242,20 @@ HOPS = {"away": (1, 2, 3), "on": (2, 3, 1), "home": (3, 1, 2)}
 """From where, to where; and who has nothing to do with it."""
 
 FAULTS = (
-    "departure-begun", "departure-dumped", "departure-dumped criu", "departure-sent",
-    "departure-sent criu", "departure-ready", "departure-committed", "departure-followed",
-    "departure-done", "arrival-begun", "arrival-restoring", "arrival-ready", "arrival-ended",
-)  # fmt: skip
+    "departure-begun",
+    "departure-dumped",
+    "departure-dumped criu",
+    "departure-sent",
+    "departure-sent criu",
+    "departure-ready",
+    "departure-committed",
+    "departure-followed",
+    "departure-done",
+    "arrival-begun",
+    "arrival-restoring",
+    "arrival-ready",
+    "arrival-ended",
+)
 
 
 @pytest.mark.slow

@@ -45,10 +45,17 @@ def test_waits(ssi_cluster):
 def stranger(builder, tmp_path_factory):
     packages, home = tmp_path_factory.mktemp("packages"), builder.person.home
     for argv in (
-        ["env", f"PYTHONPATH={TOP}/src", sys.executable, "-P", TOP / "tools/package.py", packages,
-         "--no-symbols"],
+        [
+            "env",
+            f"PYTHONPATH={TOP}/src",
+            sys.executable,
+            "-P",
+            TOP / "tools/package.py",
+            packages,
+            "--no-symbols",
+        ],
         ["/usr/bin/python3", "-m", "venv", "--without-pip", home / "venv"],
-    ):  # fmt: skip
+    ):
         subprocess.run(argv, check=True)
     pip = sys.executable, "-m", "pip", "--python", home / "venv/bin/python", "-q", "install"
     subprocess.run([*pip, *packages.glob("*.whl"), "pytest", "pytest-xdist"], check=True)

@@ -110,8 +110,9 @@ def test_a_process_that_is_not_at_home_is_shown_where_it_runs(trio: Cluster) -> 
     words = ["onnode", "2", "python3", "-c", f"{script}threading.Event().wait()", "away"]
     process = trio.ssi.person.start(
         ["ssi", "exec", "-c", str(trio.number), "1", "--", *words],
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-    )  # fmt: skip
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+    )
     assert process.stdout
     pid, parent = map(int, process.stdout.readline().split())
     assert pid >> 15 == 1
@@ -197,12 +198,13 @@ def test_local_is_the_kernels_own(trio: Cluster) -> None:
 
 def test_who_may_look_is_the_kernels_rule(trio: Cluster, alices: Target) -> None:
     looks = [
-        *(["cat", f"/proc/{alices.pid}/{name}"] for name in (
-            "stat", "status", "cmdline", "environ", "maps", "io", "limits", "cgroup",
-        )),
+        *(
+            ["cat", f"/proc/{alices.pid}/{name}"]
+            for name in ("stat", "status", "cmdline", "environ", "maps", "io", "limits", "cgroup")
+        ),
         *(["readlink", f"/proc/{alices.pid}/{name}"] for name in ("exe", "cwd", "root", "fd/1")),
         *(["ls", f"/proc/{alices.pid}/{name}"] for name in ("fd", "task", "ns")),
-    ]  # fmt: skip
+    ]
     script = "\n".join(
         f"{shlex.join(look)} >/dev/null 2>&1 && echo may || echo not" for look in looks
     )

@@ -178,10 +178,16 @@ def trio(ssi: Ssi) -> Iterator[Cluster]:
     with started(ssi, 3, "-m", "512") as cluster:
         cluster.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
         for name, text in (
-            ("matrix.py", NUMPY), ("rounds.pl", PERL), ("Rounds.java", JAVA), ("feed.py", FEED),
-            ("sum.py", SUM), ("project.py", PROJECT), ("mover.py", MOVER), ("leader.py", LEADER),
+            ("matrix.py", NUMPY),
+            ("rounds.pl", PERL),
+            ("Rounds.java", JAVA),
+            ("feed.py", FEED),
+            ("sum.py", SUM),
+            ("project.py", PROJECT),
+            ("mover.py", MOVER),
+            ("leader.py", LEADER),
             ("job.py", JOB),
-        ):  # fmt: skip
+        ):
             cluster.run(1, "sh", "-c", 'cat >"/root/$0"', name, given=text.encode())
         yield cluster
 

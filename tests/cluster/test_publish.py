@@ -33,13 +33,16 @@ def test_a_published_port_leads_to_its_node(ssi: Ssi) -> None:
     with started(ssi, 2, *options) as cluster:
         for node, port in ports.items():
             cluster.run(node, "sh", "-c", "mkdir /run/node/www; hostname >/run/node/www/name")
-            server = cluster.start_python(node, """
+            server = cluster.start_python(
+                node,
+                """
 import functools, http.server
 serve = functools.partial(http.server.SimpleHTTPRequestHandler, directory="/run/node/www")
 with http.server.HTTPServer(("", 8000), serve) as server:
     print("listening", flush=True)
     server.handle_request()
-""")  # fmt: skip
+""",
+            )
             assert server.stdout is not None
             assert server.stdout.readline() == b"listening\n"
             with urllib.request.urlopen(f"http://127.0.0.1:{port}/name", timeout=30) as answer:

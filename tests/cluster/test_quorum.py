@@ -46,8 +46,10 @@ def test_joiners_that_see_only_each_other_wait(ssi: Ssi) -> None:
         )
         assert quorate.split() == ["Quorate:", "No", "0"]
         assert {n: s["state"] for n, s in cluster.status().items()} == {
-            1: "ready", 2: "ring", 3: "ring",
-        }  # fmt: skip
+            1: "ready",
+            2: "ring",
+            3: "ring",
+        }
         cluster.run(1, "sh", "-c", "echo alive >/root/alive; sync /root/alive")
         ssi("net", "-c", number, "heal")
         assert joining.wait(timeout=90) == 0

@@ -25,9 +25,10 @@ pytestmark = pytest.mark.timeout(900)
 SUITES = "bookworm", "forky"
 
 LACKS = {
-    "bookworm": {"python3"}, "forky": {"python3"},
+    "bookworm": {"python3"},
+    "forky": {"python3"},
     "layered": {"login", "bash", "python3", "hooks"},
-}  # fmt: skip
+}
 
 UNIT = b"""\
 [Service]
@@ -78,9 +79,12 @@ def sh(cluster, node, script):
 def test_login_dbdemo_and_vi_on_another_node(duo):
     with attached(duo, 1) as console:
         for prompt, answer in (
-            ("login: ", "root"), ("Password: ", FIRST_PASSWORD), ("New password: ", PASSWORD),
-            ("Retype.*: ", PASSWORD), ("~# ", "cd dbdemo"),
-        ):  # fmt: skip
+            ("login: ", "root"),
+            ("Password: ", FIRST_PASSWORD),
+            ("New password: ", PASSWORD),
+            ("Retype.*: ", PASSWORD),
+            ("~# ", "cd dbdemo"),
+        ):
             console.expect(prompt)
             console.type(f"{answer}\r")
         for program in "dbdemo", "dbdemo.py":

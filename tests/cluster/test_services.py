@@ -194,8 +194,11 @@ def test_the_next_node_takes_services_over(trio: Cluster) -> None:
     wait_services(trio, sshd=[1, 2, 3])
     # Root has never logged in.
     trio.run(left, "rm", "-f", "/root/job")
-    wait_until(lambda: trio.try_run(left, "test", "-s", "/root/job").status == 0,
-               "cron has run root's job", timeout=90)  # fmt: skip
+    wait_until(
+        lambda: trio.try_run(left, "test", "-s", "/root/job").status == 0,
+        "cron has run root's job",
+        timeout=90,
+    )
 
 
 SHOW = """\
@@ -261,8 +264,15 @@ def read_shown(cluster: Cluster, name: str, top: str = "/tmp") -> dict[str, str]
 
 
 def test_a_dynamic_user_is_not_root(shows: Cluster) -> None:
-    add_unit(shows, "dyn", "DynamicUser=yes", "UMask=0077", "StateDirectory=dyn",
-             "ConfigurationDirectory=dyn", "ExecStart=/srv/show dyn")  # fmt: skip
+    add_unit(
+        shows,
+        "dyn",
+        "DynamicUser=yes",
+        "UMask=0077",
+        "StateDirectory=dyn",
+        "ConfigurationDirectory=dyn",
+        "ExecStart=/srv/show dyn",
+    )
     shown = read_shown(shows, "dyn", "/var/lib/dyn")
     assert (shown["user"], shown["umask"]) == ("dyn", "0077")
     assert shown["STATE_DIRECTORY"] == "/var/lib/dyn"
@@ -273,10 +283,17 @@ def test_a_script_that_an_earlier_version_made_still_works(shows: Cluster) -> No
     write = "cat >/etc/init.d/old; chmod 755 /etc/init.d/old; service old start"
     shows.run(1, "sh", "-c", write, given=OLD_SCRIPT.encode())
     wanted = {
-        "user": "nobody", "args": "old --port=80 80 mine -x /et*", "PATH": "/opt/venv/bin",
-        "AS_USER": "", "HOME": "/nonexistent", "PORT": "80 80", "LONG": "-a -b", "SPACED": "yes",
-        "TRAIL": "word", "ESCAPED": 'say "hi"',
-    }  # fmt: skip
+        "user": "nobody",
+        "args": "old --port=80 80 mine -x /et*",
+        "PATH": "/opt/venv/bin",
+        "AS_USER": "",
+        "HOME": "/nonexistent",
+        "PORT": "80 80",
+        "LONG": "-a -b",
+        "SPACED": "yes",
+        "TRAIL": "word",
+        "ESCAPED": 'say "hi"',
+    }
     shown = read_shown(shows, "old")
     assert {key: shown.get(key) for key in wanted} == wanted
     assert shows.run(1, "cat", "/tmp/old.before") == "80 80\n"
@@ -369,8 +386,15 @@ echo $! >/run/forks/pid
 @pytest.mark.slow
 def test_a_users_forking_daemon_is_stopped_in_order(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", "cat >/srv/forks; chmod 755 /srv/forks", given=FORKS.encode())
-    add_unit(trio, "forks", "Type=forking", "User=nobody", "RuntimeDirectory=forks",
-             "PIDFile=/run/forks/pid", "ExecStart=/srv/forks")  # fmt: skip
+    add_unit(
+        trio,
+        "forks",
+        "Type=forking",
+        "User=nobody",
+        "RuntimeDirectory=forks",
+        "PIDFile=/run/forks/pid",
+        "ExecStart=/srv/forks",
+    )
     ready = ("test", "-e", "/run/forks/ready")
     wait_until(lambda: trio.try_run(init_node(trio), *ready).status == 0, "the daemon runs")
     trio.run(1, "service", "forks", "stop")

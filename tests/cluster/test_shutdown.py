@@ -75,10 +75,14 @@ def test_reboot_starts_all_nodes_again(duo: Cluster) -> None:
         terminal.expect("login: ")
         terminal.leave()
     wait_until(
-        lambda: [row["state"] for row in duo.status().values()] == ["ready", "ready"]
-        and [duo.try_run(n, "cat", "/proc/sys/kernel/random/boot_id").out for n in (1, 2)] != boots,
-        "both nodes are up again", timeout=DOWN_S,
-    )  # fmt: skip
+        lambda: (
+            [row["state"] for row in duo.status().values()] == ["ready", "ready"]
+            and [duo.try_run(n, "cat", "/proc/sys/kernel/random/boot_id").out for n in (1, 2)]
+            != boots
+        ),
+        "both nodes are up again",
+        timeout=DOWN_S,
+    )
     duo.run(2, "ls", "/root/stays")
     assert duo.run(2, "cluster") == "1-2\n"
     with attached(duo, 2) as terminal:

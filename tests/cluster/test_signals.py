@@ -154,10 +154,15 @@ def test_odd_numbers_are_judged_as_by_the_kernel(trio: Cluster, alices: Target) 
     """The same calls on the process's own node, and from another."""
     pid, thread, usr1 = alices.pid, alices.thread, int(signal.SIGUSR1)
     errors = [
-        ("kill", 5_000_000, usr1), ("killpg", 5_000_000, usr1), ("getpgid", 5_000_000),
-        ("getpriority", 2**31 - 1), ("raw", TKILL, 5_000_000, usr1), ("raw", TGKILL, pid, 0, usr1),
-        ("raw", TGKILL, thread, thread, usr1), ("raw", TGKILL, 5_000_000, 5_000_000, usr1),
-    ]  # fmt: skip
+        ("kill", 5_000_000, usr1),
+        ("killpg", 5_000_000, usr1),
+        ("getpgid", 5_000_000),
+        ("getpriority", 2**31 - 1),
+        ("raw", TKILL, 5_000_000, usr1),
+        ("raw", TGKILL, pid, 0, usr1),
+        ("raw", TGKILL, thread, thread, usr1),
+        ("raw", TGKILL, 5_000_000, 5_000_000, usr1),
+    ]
     for what, *numbers in errors:
         here, _ = call(trio, 3, ALICE, str(what), *map(int, numbers))
         there, _ = call(trio, 1, ALICE, str(what), *map(int, numbers))
@@ -178,8 +183,10 @@ def test_a_group_elsewhere(trio: Cluster) -> None:
     group = int(trio.run(2, "sh", "-c", f"{script} sleep 0.5"))
     assert len(trio.run(2, "pgrep", "-g", str(group)).split()) == 3
     trio.run(1, "bash", "-c", f"kill -TERM -- -{group}")
-    wait_until(lambda: not trio.try_run(2, "pgrep", "-r", "S,R,T", "-g", str(group)).out,
-               "the group has ended")  # fmt: skip
+    wait_until(
+        lambda: not trio.try_run(2, "pgrep", "-r", "S,R,T", "-g", str(group)).out,
+        "the group has ended",
+    )
 
 
 @pytest.mark.parametrize("shell", ["bash", "sh"])
@@ -188,8 +195,10 @@ def test_commands_of_everyday(trio: Cluster, shell: str) -> None:
         pid = trio.run(3, "sh", "-c", render_sleep()).strip()
         trio.run(1, shell, "-c", f"{command} -STOP {pid} && {command} -CONT {pid}")
         trio.run(2, shell, "-c", f"{command} {pid}")
-        wait_until(lambda pid=pid: trio.try_run(1, "kill", "-0", pid).status,  # type: ignore[misc]
-                   "it has ended")  # fmt: skip
+        wait_until(
+            lambda pid=pid: trio.try_run(1, "kill", "-0", pid).status,  # type: ignore[misc]
+            "it has ended",
+        )
         failed = trio.try_run(1, shell, "-c", f"{command} {pid}")
         assert "No such process" in failed.err
 

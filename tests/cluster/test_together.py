@@ -15,8 +15,9 @@ COUNT = 150
 def test_all_see_each_other_and_have_a_vote(trio: Cluster) -> None:
     assert trio.sees_all(1, 2, 3)
     for node in (1, 2, 3):
-        quorum = trio.ssi("exec", "-c", str(trio.number), "--ramdisk", str(node), "--",
-                          "corosync-quorumtool")  # fmt: skip
+        quorum = trio.ssi(
+            "exec", "-c", str(trio.number), "--ramdisk", str(node), "--", "corosync-quorumtool"
+        )
         fields = dict(line.partition(":")[::2] for line in quorum.splitlines() if ":" in line)
         assert fields["Expected votes"].strip() == "3"
         assert fields["Total votes"].strip() == "3"
@@ -87,17 +88,22 @@ def test_locks_exclude_between_nodes(trio: Cluster, lock: str) -> None:
 
 
 def test_a_byte_range_locked_elsewhere_is_refused(trio: Cluster) -> None:
-    holder = trio.start_python(1, """
+    holder = trio.start_python(
+        1,
+        """
 import fcntl, os, sys, time
 fd = os.open("/root/range", os.O_RDWR | os.O_CREAT)
 fcntl.lockf(fd, fcntl.LOCK_EX, 10, 100)
 print("held", flush=True)
 while os.path.exists("/root/range"):
     time.sleep(0.05)
-""")  # fmt: skip
+""",
+    )
     assert holder.stdout is not None
     assert holder.stdout.readline() == b"held\n"
-    tried = trio.python(2, """
+    tried = trio.python(
+        2,
+        """
 import fcntl, os
 fd = os.open("/root/range", os.O_RDWR)
 for start in (0, 105, 110):
@@ -107,7 +113,8 @@ for start in (0, 105, 110):
     except OSError as error:
         print(error.strerror, start)
 os.unlink("/root/range")
-""")  # fmt: skip
+""",
+    )
     assert tried.splitlines() == ["free 0", "Resource temporarily unavailable 105", "free 110"]
     finish(holder)
 
@@ -155,14 +162,21 @@ def test_appends_from_all_nodes_are_whole_and_in_order(trio: Cluster) -> None:
 
 
 def test_a_rename_is_seen_whole_or_not_at_all(trio: Cluster) -> None:
-    writer = trio.start_python(1, """
+    writer = trio.start_python(
+        1,
+        """
 import os
 for number in range(200):
     with open("/root/new", "w") as file:
         file.write(f"{number:05}" * 200)
     os.rename("/root/new", "/root/current")
-""")  # fmt: skip
-    finish(writer, trio.start_python(2, """
+""",
+    )
+    finish(
+        writer,
+        trio.start_python(
+            2,
+            """
 import os
 seen = set()
 while "00199" not in seen:
@@ -173,7 +187,9 @@ while "00199" not in seen:
     assert len(text) == 1000 and text == text[:5] * 200, text[:40]
     seen.add(text[:5])
 os.unlink("/root/current")
-"""))  # fmt: skip
+""",
+        ),
+    )
 
 
 USE = """

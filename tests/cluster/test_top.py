@@ -144,8 +144,11 @@ def test_events_come_once_whatever_dies(trio: Cluster) -> None:
         trio.ssi("stop", str(trio.number))
         top.see("has ended")
     assert [(one["kind"], one["node"], one["former"], one["pid"]) for one in news] == [
-        ("move", 3, 2, int(pid)), ("nodedown", init, 0, 0),
-        ("takeover", heir, init, 0), ("takeover", heir, init, 0), ("nodeup", init, 0, 0),
-    ]  # fmt: skip
+        ("move", 3, 2, int(pid)),
+        ("nodedown", init, 0, 0),
+        ("takeover", heir, init, 0),
+        ("takeover", heir, init, 0),
+        ("nodeup", init, 0, 0),
+    ]
     assert [one["number"] for one in events + news] == list(range(1, len(events) + 6))
     assert reader.wait(30) == 0

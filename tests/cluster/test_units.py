@@ -58,9 +58,13 @@ def wait_logged(cluster: Cluster, name: str, text: str) -> None:
 @pytest.mark.short
 def test_a_service_is_controlled_from_any_node(trio: Cluster) -> None:
     write_unit(
-        trio, "one.service", "ExecStartPre=/bin/echo hello from %n", SLEEP,
-        "ExecReload=/bin/sh -c 'echo $MAINPID >/tmp/one.reloaded'", "CPUWeight=50",
-    )  # fmt: skip
+        trio,
+        "one.service",
+        "ExecStartPre=/bin/echo hello from %n",
+        SLEEP,
+        "ExecReload=/bin/sh -c 'echo $MAINPID >/tmp/one.reloaded'",
+        "CPUWeight=50",
+    )
     assert control(trio, "is-active one") == Result(3, "inactive\n", "")
     assert control(trio, "is-enabled one") == Result(1, "disabled\n", "")
     must(trio, "enable --now one")
@@ -99,14 +103,23 @@ def test_the_exit_statuses_are_systemds(trio: Cluster) -> None:
     write_unit(trio, "wrong.service", SLEEP, "ProtectHome=maybe")
     write_unit(trio, "closed.service", SLEEP, "IPAddressDeny=any")
     for words, status, said in (
-        ("start missing", 5, "not found"), ("stop missing", 5, "not loaded"),
-        ("status missing", 4, "could not be found"), ("is-active missing", 4, ""),
-        ("start fails", 1, "status=7"), ("is-failed fails", 0, ""), ("reload fails", 3, "reload"),
-        ("start wrong", 1, "ProtectHome=maybe"), ("start closed", 1, "would drop rights"),
-        ("restart systemd-logind", 1, "does not run in a cluster"), ("isolate x", 1, "verb"),
-        ("reset-failed", 0, ""), ("is-failed fails", 1, ""), ("is-system-running", 0, ""),
-        ("mask missing", 0, ""), ("start missing", 1, "masked"),
-    ):  # fmt: skip
+        ("start missing", 5, "not found"),
+        ("stop missing", 5, "not loaded"),
+        ("status missing", 4, "could not be found"),
+        ("is-active missing", 4, ""),
+        ("start fails", 1, "status=7"),
+        ("is-failed fails", 0, ""),
+        ("reload fails", 3, "reload"),
+        ("start wrong", 1, "ProtectHome=maybe"),
+        ("start closed", 1, "would drop rights"),
+        ("restart systemd-logind", 1, "does not run in a cluster"),
+        ("isolate x", 1, "verb"),
+        ("reset-failed", 0, ""),
+        ("is-failed fails", 1, ""),
+        ("is-system-running", 0, ""),
+        ("mask missing", 0, ""),
+        ("start missing", 1, "masked"),
+    ):
         done = control(trio, words)
         assert (done.status, said in done.err) == (status, True), (words, done)
     assert "Access denied" in trio.try_run(2, *AS_NOBODY, "systemctl", "stop", "ssh").err
@@ -120,10 +133,16 @@ def test_units_start_and_stop_in_order_on_their_nodes(trio: Cluster) -> None:
     noted = "ExecStop=/bin/sh -c 'echo end-%N >>/tmp/order'"
     write_unit(trio, "base.service", "Type=notify", "NotifyAccess=all", NOTIFIES, noted)
     write_unit(
-        trio, "top@.service", "Type=oneshot", "RemainAfterExit=yes", noted,
+        trio,
+        "top@.service",
+        "Type=oneshot",
+        "RemainAfterExit=yes",
+        noted,
         "ExecStart=/bin/sh -c 'echo %i-$WORD-%H >>/tmp/order'",
-        "[Unit]", "Requires=base.service", "After=base.service",
-    )  # fmt: skip
+        "[Unit]",
+        "Requires=base.service",
+        "After=base.service",
+    )
     write_unit(trio, "top@.service.d/word.conf", "Environment=WORD=added")
     trio.run(1, "sh", "-c", "echo 'tp:2345:service@3:top' >>/etc/inittab.ssi; telinit q")
     must(trio, "start top@x")
@@ -137,10 +156,16 @@ def test_units_start_and_stop_in_order_on_their_nodes(trio: Cluster) -> None:
 @pytest.mark.short
 def test_a_service_restarts_and_outlives_ssid(trio: Cluster) -> None:
     write_unit(
-        trio, "forks.service", "Type=forking", "User=nobody", "RuntimeDirectory=forks",
-        "PIDFile=/run/forks/pid", "Restart=on-failure", "LimitNOFILE=777",
+        trio,
+        "forks.service",
+        "Type=forking",
+        "User=nobody",
+        "RuntimeDirectory=forks",
+        "PIDFile=/run/forks/pid",
+        "Restart=on-failure",
+        "LimitNOFILE=777",
         "ExecStart=/bin/sh -c 'sleep 1000007 & sleep 1000008 & echo $! >/run/forks/pid'",
-    )  # fmt: skip
+    )
     must(trio, "start forks")
     first = show(trio, "forks", "MainPID")
     assert trio.run(1, "prlimit", "-p", first, "-n", "--noheadings", "-oSOFT").strip() == "777"
@@ -226,9 +251,14 @@ def test_a_service_moves_and_replaces_its_main_process_there(trio: Cluster, sett
 
 def test_an_early_unit_runs_on_each_node(trio: Cluster) -> None:
     write_unit(
-        trio, "early.service", "Type=oneshot", "RemainAfterExit=yes", "ExecStart=touch /run/early",
-        "[Install]", "WantedBy=sysinit.target",
-    )  # fmt: skip
+        trio,
+        "early.service",
+        "Type=oneshot",
+        "RemainAfterExit=yes",
+        "ExecStart=touch /run/early",
+        "[Install]",
+        "WantedBy=sysinit.target",
+    )
     must(trio, "enable --now early")
     assert len(trio.run(2, "sh", "-c", "ls /cluster/node*/run/early").split()) == 3
     must(trio, "disable --now early")
@@ -339,20 +369,39 @@ json.dump({
 def test_a_sandbox_drops_rights(trio: Cluster) -> None:
     trio.write_program("/usr/local/bin/tries", TRIES)
     write_unit(
-        trio, "boxed.service", "Type=oneshot", "DynamicUser=yes", "StateDirectory=boxed",
-        "ProtectHome=yes", "PrivateDevices=yes", "RestrictAddressFamilies=AF_UNIX AF_INET",
-        "AmbientCapabilities=CAP_NET_BIND_SERVICE", "MemoryDenyWriteExecute=yes",
-        "SystemCallFilter=@system-service", "SystemCallFilter=~@sync", "ProtectProc=invisible",
-        "SystemCallErrorNumber=EXDEV", "NoExecPaths=/", "ExecPaths=/usr",
-        "ExecStartPre=+/bin/cp /bin/true /var/lib/boxed", "ExecStart=tries",
-    )  # fmt: skip
+        trio,
+        "boxed.service",
+        "Type=oneshot",
+        "DynamicUser=yes",
+        "StateDirectory=boxed",
+        "ProtectHome=yes",
+        "PrivateDevices=yes",
+        "RestrictAddressFamilies=AF_UNIX AF_INET",
+        "AmbientCapabilities=CAP_NET_BIND_SERVICE",
+        "MemoryDenyWriteExecute=yes",
+        "SystemCallFilter=@system-service",
+        "SystemCallFilter=~@sync",
+        "ProtectProc=invisible",
+        "SystemCallErrorNumber=EXDEV",
+        "NoExecPaths=/",
+        "ExecPaths=/usr",
+        "ExecStartPre=+/bin/cp /bin/true /var/lib/boxed",
+        "ExecStart=tries",
+    )
     must(trio, "start boxed")
     assert json.loads(trio.run(2, "cat", "/var/lib/boxed/found")) == {
-        "etc": "Read-only file system", "home": "Permission denied", "tmp": [], "disk": False,
-        "inet6": "Address family not supported by protocol", "low port": "done",
-        "code": "Operation not permitted", "sync": "Invalid cross-device link",
-        "program": "Permission denied", "way out": False, "others": False,
-    }  # fmt: skip
+        "etc": "Read-only file system",
+        "home": "Permission denied",
+        "tmp": [],
+        "disk": False,
+        "inet6": "Address family not supported by protocol",
+        "low port": "done",
+        "code": "Operation not permitted",
+        "sync": "Invalid cross-device link",
+        "program": "Permission denied",
+        "way out": False,
+        "others": False,
+    }
 
 
 ANSWERS = """\

@@ -72,10 +72,18 @@ def join(server: Actor, client: Actor, path: str, kind: str = "stream") -> tuple
 
 def test_as_on_one_machine(pair: tuple[Actor, Actor]) -> None:
     for check in (
-        check_bytes_both_ways, check_who_closes_is_heard, check_nobody_reads, check_a_slow_reader,
-        check_messages, check_descriptors, check_descriptors_of_messages, check_datagrams,
-        check_answers, check_answers_to_who_is_connected, check_the_clients_name,
-    ):  # fmt: skip
+        check_bytes_both_ways,
+        check_who_closes_is_heard,
+        check_nobody_reads,
+        check_a_slow_reader,
+        check_messages,
+        check_descriptors,
+        check_descriptors_of_messages,
+        check_datagrams,
+        check_answers,
+        check_answers_to_who_is_connected,
+        check_the_clients_name,
+    ):
         check(*pair, f"/root/socket{next(_numbers)}")
 
 
@@ -231,9 +239,10 @@ def test_who_has_come_by_onnode_is_himself(shared: Cluster, path: str) -> None:
     with acting(shared, 1) as [server]:
         listening = server.do("bind", path)
         client = shared.start_python(
-            1, "import os, sys; os.execvp('onnode', ['onnode', '2', 'python3', '-c', sys.argv[1]])",
+            1,
+            "import os, sys; os.execvp('onnode', ['onnode', '2', 'python3', '-c', sys.argv[1]])",
             script,
-        )  # fmt: skip
+        )
         here = server.do("accept", listening)
         pid, *_ = server.do("credentials", here)
         server.do("write", here, "welcome")
@@ -315,11 +324,13 @@ def check_what_arrives(giver: Actor, by: int, taker: Actor, to: int) -> None:
     giver.do("write", file, "0123456789")
     giver.do("lseek", file, 4, os.SEEK_SET)
     given = [
-        file, giver.do("open", FILE, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK),
-        giver.do("open", FILE, os.O_PATH), giver.do("open", "/root", os.O_RDONLY | os.O_DIRECTORY),
+        file,
+        giver.do("open", FILE, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK),
+        giver.do("open", FILE, os.O_PATH),
+        giver.do("open", "/root", os.O_RDONLY | os.O_DIRECTORY),
         giver.do("open", "/dev/zero", os.O_RDONLY),
         giver.do("open", "/dev/shm/passed", os.O_RDWR | os.O_CREAT),
-    ]  # fmt: skip
+    ]
     giver.do("send_fds", by, "all", given)
     text, taken, _ = taker.do("receive", to, 100, 8)
     assert text == "all"

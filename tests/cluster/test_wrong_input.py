@@ -30,10 +30,15 @@ def run(
 ) -> Result:
     """Run ``ssi WORDS``, as an argument of the command `before` if there is one."""
     done = subprocess.run(
-        [*ssi.person.prefix, *before, "ssi", *words], env={**ssi.person.environment, **env},
-        cwd=ssi.person.home, stdin=subprocess.DEVNULL, capture_output=True, text=True,
-        timeout=TIMEOUT_S, check=False,
-    )  # fmt: skip
+        [*ssi.person.prefix, *before, "ssi", *words],
+        env={**ssi.person.environment, **env},
+        cwd=ssi.person.home,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
     return Result(done.returncode, done.stdout, done.stderr)
 
 
@@ -102,28 +107,46 @@ def test_a_node_that_cannot_be(ssi: Ssi, verb: str, node: str) -> None:
     assert "127" in said
 
 
-@pytest.mark.parametrize("words", [
-    ["start", "-m", "1"], ["start", "-s", "x"], ["start", "--token", "1"],
-    ["start", "-c", "5"], ["stop", "5"], ["stop", "x"], ["stop", "-t", "x"], ["add", "10001"],
-    ["exec", "1"], ["exec", "-c", "x", "1", "--", "true"], ["net", "nonsense"],
-    ["start", "-p", "x"],
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["start", "-m", "1"],
+        ["start", "-s", "x"],
+        ["start", "--token", "1"],
+        ["start", "-c", "5"],
+        ["stop", "5"],
+        ["stop", "x"],
+        ["stop", "-t", "x"],
+        ["add", "10001"],
+        ["exec", "1"],
+        ["exec", "-c", "x", "1", "--", "true"],
+        ["net", "nonsense"],
+        ["start", "-p", "x"],
+    ],
+)
 def test_words_that_mean_nothing(ssi: Ssi, words: list[str]) -> None:
     refuse(ssi, *words)
 
 
-@pytest.mark.parametrize("words", [
-    ["stop"], ["add", "1"], ["rm", "1"], ["exec", "1", "--", "true"], ["console", "1"], ["net"],
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "words",
+    [["stop"], ["add", "1"], ["rm", "1"], ["exec", "1", "--", "true"], ["console", "1"], ["net"]],
+)
 def test_no_cluster(ssi: Ssi, words: list[str]) -> None:
     said = refuse(ssi, *words, env=elsewhere(ssi, "none"))
     assert said == "ssi: no cluster is running\nssi: hint: start one with `ssi start`\n"
 
 
-@pytest.mark.parametrize("words", [
-    ["stop", "19999"], ["add", "19999", "1"], ["rm", "19999", "1"],
-    ["exec", "-c", "19999", "1", "--", "true"], ["console", "-c", "19999", "1"],
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["stop", "19999"],
+        ["add", "19999", "1"],
+        ["rm", "19999", "1"],
+        ["exec", "-c", "19999", "1", "--", "true"],
+        ["console", "-c", "19999", "1"],
+    ],
+)
 def test_an_unknown_cluster(ssi: Ssi, words: list[str]) -> None:
     assert "19999 is not running" in refuse(ssi, *words)
 
@@ -139,8 +162,11 @@ def test_several_clusters_and_none_named(trio: Cluster) -> None:
 
 def test_a_node_that_is_not_up(trio: Cluster) -> None:
     number = str(trio.number)
-    for words in (["rm", number, "9"], ["exec", "-c", number, "9", "--", "true"],
-                  ["console", "-c", number, "9"]):  # fmt: skip
+    for words in (
+        ["rm", number, "9"],
+        ["exec", "-c", number, "9", "--", "true"],
+        ["console", "-c", number, "9"],
+    ):
         said = refuse(trio.ssi, *words)
         assert f"ssi add {number} 9" in said
     assert set(trio.status()) == {1, 2, 3}
@@ -288,9 +314,12 @@ def test_a_state_directory_that_may_not_be_written(ssi: Ssi) -> None:
     closed.mkdir(exist_ok=True)
     closed.chmod(0o555)
     said = refuse(
-        ssi, "start", "1", *ssi.images.options,
+        ssi,
+        "start",
+        "1",
+        *ssi.images.options,
         env={**elsewhere(ssi, "closed"), "XDG_STATE_HOME": str(closed)},
-    )  # fmt: skip
+    )
     assert str(closed) in said
 
 

@@ -73,10 +73,25 @@ def make_start(dice: Dice, fds: int) -> tuple[bytes, bytes]:
     variables = [b"PATH=/bin", b"A=" + dice.payload().hex().encode()][: dice.randrange(3)]
     limits, groups, user = dice.pick(0, 0, 1, 2), dice.randrange(3), dice.pick(0, sandbox.USER)
     fixed = struct.pack(
-        "=iQQ5IiIi6I", dice.pick(0, 0, 2000 + dice.randrange(99)), dice.edge(64), dice.edge(64),
-        user, user, user, user, 0o22, dice.randrange(3), dice.pick(0, 0, dice.randrange(32)),
-        dice.pick(-1, 0), dice.pick(0, 9), limits, groups, fds, len(argv), len(variables),
-    )  # fmt: skip
+        "=iQQ5IiIi6I",
+        dice.pick(0, 0, 2000 + dice.randrange(99)),
+        dice.edge(64),
+        dice.edge(64),
+        user,
+        user,
+        user,
+        user,
+        0o22,
+        dice.randrange(3),
+        dice.pick(0, 0, dice.randrange(32)),
+        dice.pick(-1, 0),
+        dice.pick(0, 9),
+        limits,
+        groups,
+        fds,
+        len(argv),
+        len(variables),
+    )
     numbers = struct.pack("QQ", 99, 99) * limits + struct.pack("I", user) * groups
     numbers += b"".join(struct.pack("I", dice.randrange(9)) for _ in range(fds))
     strings = b"\0".join([*argv, *variables, dice.pick(b"/", b"/", b"/dev", b"/missing"), b""])

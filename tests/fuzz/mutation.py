@@ -11,9 +11,14 @@ from typing import TypeVar
 T = TypeVar("T")
 
 EDGES = tuple(
-    sorted({((1 << bit) + step) % (1 << 64) for step in (-1, 0, 1) for bit in (
-        0, 1, 2, 3, 5, 7, 8, 12, 15, 16, 18, 20, 31, 32, 63, 64)})
-)  # fmt: skip
+    sorted(
+        {
+            ((1 << bit) + step) % (1 << 64)
+            for step in (-1, 0, 1)
+            for bit in (0, 1, 2, 3, 5, 7, 8, 12, 15, 16, 18, 20, 31, 32, 63, 64)
+        }
+    )
+)
 
 
 class Dice(random.Random):

@@ -38,9 +38,14 @@ def fuzz(dice: Dice) -> None:
     """Run one porter through STEPS random steps."""
     fuzzer = Fuzzer(dice)
     steps = (
-        *[fuzzer.call] * 10, *[fuzzer.answer, fuzzer.use_socket] * 3, fuzzer.follow_up,
-        fuzzer.request, fuzzer.request, fuzzer.use_link, fuzzer.configure,
-    )  # fmt: skip
+        *[fuzzer.call] * 10,
+        *[fuzzer.answer, fuzzer.use_socket] * 3,
+        fuzzer.follow_up,
+        fuzzer.request,
+        fuzzer.request,
+        fuzzer.use_link,
+        fuzzer.configure,
+    )
     for step in range(STEPS):
         # The porter closes a line after a malformed frame.
         with contextlib.suppress(ConnectionError):
@@ -245,8 +250,15 @@ class Fuzzer:
         _, _, kind, operation, _, _, _, number, *_ = HEAD.unpack_from(dice.choice(self.asked[-8:]))
         data = dice.payload()
         result = dice.pick(0, len(data), len(data), -errno.EINTR, -4000, dice.edge(64) - (1 << 63))
-        frame = Frame(dice.pick(Type.ANSWER, porters.PART), kind, operation, id=number,
-                      result=result, data=data, kept=dice.pick(0, 0, len(data)))  # fmt: skip
+        frame = Frame(
+            dice.pick(Type.ANSWER, porters.PART),
+            kind,
+            operation,
+            id=number,
+            result=result,
+            data=data,
+            kept=dice.pick(0, 0, len(data)),
+        )
         self.outgoing.sendall(self.mutate(frame.pack()))
 
     def request(self) -> None:
@@ -278,11 +290,19 @@ class Fuzzer:
             self.line.sendall(struct.pack("I", 1 << 20) + dice.randbytes(SIZE))
         else:
             frame = dice.pick(
-                *[Frame(Type.ROUTE, flags=dice.pick(0, 1, 1, 2, 4), owner=dice.pick(0, 1, 2, 2, 2),
-                        id=dice.choice(HANDLES), end=dice.pick(GHOST, self.end(Kind.FIFO)))] * 6,
+                *[
+                    Frame(
+                        Type.ROUTE,
+                        flags=dice.pick(0, 1, 1, 2, 4),
+                        owner=dice.pick(0, 1, 2, 2, 2),
+                        id=dice.choice(HANDLES),
+                        end=dice.pick(GHOST, self.end(Kind.FIFO)),
+                    )
+                ]
+                * 6,
                 Frame(Type.CLEARED, Kind.IPC, end=dice.pick(0, QUEUE) | dice.randrange(4)),
                 Frame(dice.pick(Type.REPLY, Type.JUDGED), id=next(self.ids) - 1, data=bytes(16)),
-            )  # fmt: skip
+            )
             self.send(self.mutate(frame.pack()), by_peer=False)
 
     def use_socket(self) -> None:

@@ -19,16 +19,20 @@ COMMANDS = {"ssi", "ssi-start", "ssi-add", "ssi-rm", "ssi-stop", "ssi-ls"}
 def make(target: str, prefix: Path, **variables: str) -> None:
     words = [f"{name}={value}" for name, value in variables.items()]
     done = subprocess.run(
-        ["make", "-C", str(TOP), target, f"PREFIX={prefix}", *words], check=False, text=True,
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-    )  # fmt: skip
+        ["make", "-C", str(TOP), target, f"PREFIX={prefix}", *words],
+        check=False,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+    )
     assert done.returncode == 0, done.stdout
 
 
 def run(command: Path, *words: str, home: Path) -> subprocess.CompletedProcess[str]:
     environment = {"PATH": "/usr/bin:/bin", "HOME": str(home), "XDG_RUNTIME_DIR": str(home)}
-    return subprocess.run([command, *words], env=environment, check=False, capture_output=True,
-                          text=True, cwd="/")  # fmt: skip
+    return subprocess.run(
+        [command, *words], env=environment, check=False, capture_output=True, text=True, cwd="/"
+    )
 
 
 def list_files(directory: Path) -> set[str]:
@@ -115,7 +119,14 @@ def test_another_user_may_run_it(prefix: Path) -> None:
     for directory in closed:
         directory.chmod(0o711)
     done = subprocess.run(
-        [prefix / "bin/ssi", "--help"], user="nobody", group="nogroup", extra_groups=[],
-        check=False, capture_output=True, text=True, cwd="/", env={"PATH": "/usr/bin:/bin"},
-    )  # fmt: skip
+        [prefix / "bin/ssi", "--help"],
+        user="nobody",
+        group="nogroup",
+        extra_groups=[],
+        check=False,
+        capture_output=True,
+        text=True,
+        cwd="/",
+        env={"PATH": "/usr/bin:/bin"},
+    )
     assert done.returncode == 0, done.stderr

@@ -17,10 +17,10 @@ SCRIPT = TOP / "tools/install-packages"
 TOOLS = {
     # Knows all packages but these.
     "dpkg-query": 'for p; do :; done; case $p in bc|xterm|flex) echo "not-installed";; '
-    '*) printf installed;; esac',
+    "*) printf installed;; esac",
     "apt-get": 'echo "apt-get $*" >>"$LOG"',
     "id": 'echo "$FAKE_UID"',
-}  # fmt: skip
+}
 
 
 @pytest.fixture
@@ -39,8 +39,14 @@ def put(path: Path, script: str) -> None:
 def run(tools: Path, *, uid: int, path: str = "/usr/bin:/bin") -> tuple[int, str, list[str]]:
     log = tools / "log"
     environment = {"PATH": f"{tools}:{path}", "LOG": str(log), "FAKE_UID": str(uid)}
-    done = subprocess.run(["sh", SCRIPT, LIST], check=False, text=True, env=environment,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT)  # fmt: skip
+    done = subprocess.run(
+        ["sh", SCRIPT, LIST],
+        check=False,
+        text=True,
+        env=environment,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+    )
     asked = log.read_text().splitlines() if log.exists() else []
     return done.returncode, done.stdout, asked
 
@@ -94,8 +100,10 @@ def test_another_distribution_is_sent_to_the_doctor(tools: Path) -> None:
 def test_requirements_are_those_of_the_project() -> None:
     done = subprocess.run(
         ["/usr/bin/python3", TOP / "tools/requirements.py", TOP / "pyproject.toml", "dev"],
-        check=True, capture_output=True, text=True,
-    )  # fmt: skip
+        check=True,
+        capture_output=True,
+        text=True,
+    )
     names = [line.partition(">")[0] for line in done.stdout.splitlines()]
     assert {"rich", "shtab", "pytest", "mypy"} <= set(names)
     assert os.linesep.join(names).islower()

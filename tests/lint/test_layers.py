@@ -44,9 +44,18 @@ MAY_IMPORT = {
 }
 
 NODE_LAYERS = (
-    "base", "cluster", "warden", "userland", "porter", "process", "objects", "migration",
-    "services", "daemon", "main",
-)  # fmt: skip
+    "base",
+    "cluster",
+    "warden",
+    "userland",
+    "porter",
+    "process",
+    "objects",
+    "migration",
+    "services",
+    "daemon",
+    "main",
+)
 """The layers of ssi.node, from the bottom: each imports only from itself and those before it."""
 
 FORBIDDEN_MODULES = {"pickle", "marshal", "shelve"}
@@ -181,9 +190,14 @@ def test_the_directories_of_unit_tests_mirror_the_tree() -> None:
 
 @pytest.mark.parametrize(
     "text",
-    ["import pickle", "from pickle import load", "eval('1')", "os.system('ls')",
-     "subprocess.run('ls', shell=True)"],
-)  # fmt: skip
+    [
+        "import pickle",
+        "from pickle import load",
+        "eval('1')",
+        "os.system('ls')",
+        "subprocess.run('ls', shell=True)",
+    ],
+)
 def test_misdeeds_are_seen(text: str) -> None:
     assert misdeeds(ast.parse(text))
 
@@ -195,8 +209,9 @@ def test_clean_code_is_left_alone() -> None:
 
 
 DECISIONS = [
-    *SOURCE.glob("node/process/lifecycle/*.py"), SOURCE / "node/migration/move/protocol.py",
-]  # fmt: skip
+    *SOURCE.glob("node/process/lifecycle/*.py"),
+    SOURCE / "node/migration/move/protocol.py",
+]
 
 
 @pytest.mark.parametrize("path", sorted(DECISIONS), ids=lambda path: path.name)

@@ -9,10 +9,17 @@ from ssi.host.paths import TOP
 from support.tree import list_files, list_scripts
 
 LESSER = {
-    "native/libssi/libssi.c", "native/libssi/ssi.h", "native/lib/local.c", "native/lib/local.h",
-    "src/ssi/__init__.py", "src/ssi/api.py", "src/ssi/common/__init__.py",
-    "src/ssi/common/errors.py", "src/ssi/common/frames.py", "native/lib/portable.h",
-}  # fmt: skip
+    "native/libssi/libssi.c",
+    "native/libssi/ssi.h",
+    "native/lib/local.c",
+    "native/lib/local.h",
+    "src/ssi/__init__.py",
+    "src/ssi/api.py",
+    "src/ssi/common/__init__.py",
+    "src/ssi/common/errors.py",
+    "src/ssi/common/frames.py",
+    "native/lib/portable.h",
+}
 """libssi and ssi.api, with all that they include, link or import."""
 
 

@@ -40,6 +40,10 @@ def test_no_path_of_this_machine_is_in_the_tree() -> None:
     assert not found
 
 
+def test_no_statement_is_hidden_from_the_formatter():
+    assert not [path for path in list_files() if re.search("# fmt: (skip|off)", read(path))]
+
+
 def test_what_begins_with_an_interpreter_is_executable() -> None:
     scripts = list_scripts("sh", "bash", "python3", "env")
     not_executable = [path for path in scripts if not os.access(path, os.X_OK)]

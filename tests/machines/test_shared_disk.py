@@ -219,8 +219,9 @@ def test_a_renewed_cluster_reboots_in_order(machines):
     alpha.try_run("reboot")
     wait_until(
         lambda: all(one.console.read_bytes().count(b" login:") == 2 for one in (alpha, beta)),
-        "both machines are up again", timeout=BOOT_S,
-    )  # fmt: skip
+        "both machines are up again",
+        timeout=BOOT_S,
+    )
     beta.wait_login()
     assert beta.run("where_pid $$") == "2\n"
     assert b"is fenced" not in alpha.console.read_bytes()

@@ -81,9 +81,13 @@ def test_two_nodes_overwrite_no_output(machines):
 def test_a_foreign_reader_stops_and_goes_on(machines):
     with pexpect.spawn(f"ssh -tF {machines[0].config} alpha", timeout=60) as shell:
         for seen, typed in (
-            ("# ", "onnode 2 sh -c 'echo rea\"\"dy; exec tr a b'\r"), ("ready", "aa\r"),
-            ("bb", "\x1a"), ("Stopped.*# ", "fg\r"), ("tr a b", "aaa\r"), ("bbb", "\x03"),
-        ):  # fmt: skip
+            ("# ", "onnode 2 sh -c 'echo rea\"\"dy; exec tr a b'\r"),
+            ("ready", "aa\r"),
+            ("bb", "\x1a"),
+            ("Stopped.*# ", "fg\r"),
+            ("tr a b", "aaa\r"),
+            ("bbb", "\x03"),
+        ):
             shell.expect(seen)
             shell.send(typed)
         shell.expect("# ")

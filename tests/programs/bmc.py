@@ -46,9 +46,11 @@ def serve_redfish():
     request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=bmc"
     subprocess.run([*request.split(), "-keyout", key, "-out", key], check=True)
     settings = {
-        "FAKE_DRIVER": True, "STATE_DIR": f"{MONITOR}.state", "AUTH_FILE": users,
+        "FAKE_DRIVER": True,
+        "STATE_DIR": f"{MONITOR}.state",
+        "AUTH_FILE": users,
         "FAKE_SYSTEMS": [{"uuid": "1", "name": "machine", "nics": []}],
-    }  # fmt: skip
+    }
     app.configure(extra_config={f"SUSHY_EMULATOR_{name}": one for name, one in settings.items()})
     logging.disable()
     app.run("127.0.0.1", int(PORT), ssl_context=(key, key))

@@ -155,9 +155,24 @@ def count_records(name, size):
 
 PLAIN = "chdir chmod chown getcwd link lseek mkdir readlink rmdir symlink truncate unlink"
 OWN = (
-    enter, populate, settle, open_as, describe, list_tree, read, get_flags, set_flags, lock, store,
-    name_directory, replace, shuttle, interrupt, repeat, count_records,
-)  # fmt: skip
+    enter,
+    populate,
+    settle,
+    open_as,
+    describe,
+    list_tree,
+    read,
+    get_flags,
+    set_flags,
+    lock,
+    store,
+    name_directory,
+    replace,
+    shuttle,
+    interrupt,
+    repeat,
+    count_records,
+)
 CALLS = {
     **{name: getattr(os, name) for name in PLAIN.split()},
     **{one.__name__: one for one in OWN},

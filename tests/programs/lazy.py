@@ -22,8 +22,13 @@ PATIENCE_S = 60
 
 libc = ctypes.CDLL(None, use_errno=True)
 libc.mremap.restype = ctypes.c_void_p
-libc.mremap.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_size_t, ctypes.c_int,
-                        ctypes.c_void_p]  # fmt: skip
+libc.mremap.argtypes = [
+    ctypes.c_void_p,
+    ctypes.c_size_t,
+    ctypes.c_size_t,
+    ctypes.c_int,
+    ctypes.c_void_p,
+]
 libc.munmap.argtypes = [ctypes.c_void_p, ctypes.c_size_t]
 libc.mprotect.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int]
 libc.madvise.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int]
@@ -77,8 +82,10 @@ class Memory:
         """Return how many pages are wrong; looks at them in any order."""
         pages = list(range(first, last or self.count))
         random.shuffle(pages)
-        return sum(self.at(page - first, start or self.start + first * PAGE).value != word(page)
-                   for page in pages)  # fmt: skip
+        return sum(
+            self.at(page - first, start or self.start + first * PAGE).value != word(page)
+            for page in pages
+        )
 
     def check_zeros(self, first: int, last: int) -> int:
         """Return how many pages are not empty."""
@@ -245,10 +252,25 @@ def wait(memory: Memory) -> int:
 
 def main() -> None:
     what, mib = sys.argv[-2:]
-    act = {one.__name__: one for one in (
-        read, write, threads, several, protect, fork, remap, signals, calls, start, leave, bear,
-        wait, scattered,
-    )}[what]  # fmt: skip
+    act = {
+        one.__name__: one
+        for one in (
+            read,
+            write,
+            threads,
+            several,
+            protect,
+            fork,
+            remap,
+            signals,
+            calls,
+            start,
+            leave,
+            bear,
+            wait,
+            scattered,
+        )
+    }[what]
     memory = (Scattered if act is scattered else Memory)(int(mib))
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1, signal.SIGUSR2])
     if act is protect:

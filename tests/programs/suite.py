@@ -49,9 +49,12 @@ class Script(unittest.FunctionTestCase):
         top, programs = self.path.partition("/tests/")[0], " ".join(os.listdir("/usr/bin"))
         variables = {"srcdir": top, "built_programs": programs, "LC_ALL": "C", "AWK": "awk"}
         done = subprocess.run(
-            ["bash", "-c", 'exec 9>&2; . "$0"', self.path], env=os.environ | variables,
-            stdin=subprocess.DEVNULL, capture_output=True, check=False,
-        )  # fmt: skip
+            ["bash", "-c", 'exec 9>&2; . "$0"', self.path],
+            env=os.environ | variables,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            check=False,
+        )
         assert done.returncode == 0, (done.stdout + done.stderr)[-300:]
 
 

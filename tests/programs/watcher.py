@@ -7,10 +7,21 @@ import struct
 import sys
 
 NAMES = {
-    0x2: "MODIFY", 0x4: "ATTRIB", 0x8: "CLOSE_WRITE", 0x10: "CLOSE_NOWRITE", 0x20: "OPEN",
-    0x40: "MOVED_FROM", 0x80: "MOVED_TO", 0x100: "CREATE", 0x200: "DELETE", 0x400: "DELETE_SELF",
-    0x800: "MOVE_SELF", 0x2000: "UNMOUNT", 0x4000: "Q_OVERFLOW", 0x8000: "IGNORED",
-}  # fmt: skip
+    0x2: "MODIFY",
+    0x4: "ATTRIB",
+    0x8: "CLOSE_WRITE",
+    0x10: "CLOSE_NOWRITE",
+    0x20: "OPEN",
+    0x40: "MOVED_FROM",
+    0x80: "MOVED_TO",
+    0x100: "CREATE",
+    0x200: "DELETE",
+    0x400: "DELETE_SELF",
+    0x800: "MOVE_SELF",
+    0x2000: "UNMOUNT",
+    0x4000: "Q_OVERFLOW",
+    0x8000: "IGNORED",
+}
 IS_DIR = 0x40000000
 
 mask, *paths = sys.argv[1:]

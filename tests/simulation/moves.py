@@ -132,9 +132,13 @@ class Moves:
         if node.dump and (node.dump.directory / RECORD).exists():
             saved = wire.decode((node.dump.directory / RECORD).read_text().partition("\n")[0])
             departure = Departure(
-                node.dump, saved["target"], bodies.get(saved["body"]), saved["keeper"],
-                plan=Plan(**saved["plan"]), course=wire.load(Course, saved["course"]),
-            )  # fmt: skip
+                node.dump,
+                saved["target"],
+                bodies.get(saved["body"]),
+                saved["keeper"],
+                plan=Plan(**saved["plan"]),
+                course=wire.load(Course, saved["course"]),
+            )
             self._ssid.spawn(self._carry(departure, None))
             self._departures[departure.move] = departure
         elif node.dump:
@@ -163,9 +167,12 @@ class Moves:
         if body:
             self._bodies.apply(body, on_freeze, leaves=True)
         request = Restore(
-            departure.move, departure.ghost, body.home if body else HOME, process.is_stopped,
+            departure.move,
+            departure.ghost,
+            body.home if body else HOME,
+            process.is_stopped,
             [*process.received, *process.pending],
-        )  # fmt: skip
+        )
         departure.save()
 
         async def offer(_):

@@ -36,9 +36,21 @@ SETTLE_S = 45
 EXITED, NOT_STARTED = 7 << 8, 126 << 8
 
 ACTIONS = (
-    "move", "kill_ssid", "signal_ghost", "signal_by_ssid", "crash", "stop", "resume", "fork",
-    "exit", "kill_copy", "kill_ghost", "kill_by_ssid", "signal_group", "kill_stand_in",
-)  # fmt: skip
+    "move",
+    "kill_ssid",
+    "signal_ghost",
+    "signal_by_ssid",
+    "crash",
+    "stop",
+    "resume",
+    "fork",
+    "exit",
+    "kill_copy",
+    "kill_ghost",
+    "kill_by_ssid",
+    "signal_group",
+    "kill_stand_in",
+)
 DELAYS_S = (0, 0.002, 0.01, 0.03, 0.1, 0.5)
 
 

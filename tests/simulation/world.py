@@ -373,22 +373,34 @@ def install(monkeypatch):
     """Let the product's system calls reach the model."""
     system = types.SimpleNamespace(kill=_effect(_kill), sched_yield=lambda: None, strerror=str)
     calls = {
-        "read_stat": _read_stat, "start_of": lambda pid: _find(pid).start_time, "os": system,
-        "wake": _effect(_wake), "_is_ghost": lambda pid: _has(pid) and _find(pid).is_ghost,
+        "read_stat": _read_stat,
+        "start_of": lambda pid: _find(pid).start_time,
+        "os": system,
+        "wake": _effect(_wake),
+        "_is_ghost": lambda pid: _has(pid) and _find(pid).is_ghost,
         "exits": types.SimpleNamespace(wait_status=_wait_status),
         "deliver": _effect(lambda pid, number, _, __, mark: _kill(pid, number, mark)),
         "send": _effect(lambda it, **_: _kill(it.pid, it.number, it.caller.pid)),
         "list_group": lambda _: list(current.get().node.processes),
-        "group_of": lambda _: PID, "is_ending": lambda pid: not current.get().node.has(pid),
-        "Launcher": Client, "_listen": _listen, "_mounts_of": lambda _: 0,
-        "write_line": _effect(write_line), "forget_file": _effect(forget_file),
-        "any_pid": lambda *_: contextlib.nullcontext(), "reserve": lambda _: None,
-        "flocks": types.SimpleNamespace(take_over=lambda: None), "parent_of": lambda _: PID - 1,
+        "group_of": lambda _: PID,
+        "is_ending": lambda pid: not current.get().node.has(pid),
+        "Launcher": Client,
+        "_listen": _listen,
+        "_mounts_of": lambda _: 0,
+        "write_line": _effect(write_line),
+        "forget_file": _effect(forget_file),
+        "any_pid": lambda *_: contextlib.nullcontext(),
+        "reserve": lambda _: None,
+        "flocks": types.SimpleNamespace(take_over=lambda: None),
+        "parent_of": lambda _: PID - 1,
         "rewrite": types.SimpleNamespace(list_pending=lambda _: []),
-        "read_status": lambda _: {}, "parse_caller": lambda _: ROOT, "read_limits": lambda _: [],
+        "read_status": lambda _: {},
+        "parse_caller": lambda _: ROOT,
+        "read_limits": lambda _: [],
         "find_for_start": lambda *_, **__: (),
-        "read_total": lambda _: (), "read_usage": lambda _: ((), ()),
-    }  # fmt: skip
+        "read_total": lambda _: (),
+        "read_usage": lambda _: ((), ()),
+    }
     tables = bodies, driver, ghosts, groups, standins
     for module in (*tables, departure, foreign, handover, onnode, processes, waking):
         for name in calls.keys() & vars(module).keys():

@@ -20,29 +20,50 @@ MOVED = CARRIED | {"ssid"}
 SERVED = DEATHS | {"cut move"}
 
 ADMITS: dict[str, Collection[str]] = {
-    "append": (), "flock": (), "lockf": (), "mapping": (),
-    "segment": CARRIED, "pipeline": CARRIED, "job": CARRIED, "group": CARRIED,
-    "fifo": CARRIED, "unix": CARRIED, "msg": CARRIED, "mq": CARRIED,
-    "fifo-in": CARRIED, "unix-in": CARRIED, "msg-in": CARRIED, "mq-in": CARRIED,
-    "tree": MOVED, "level": MOVED, "checkpoint": MOVED, "move": MOVED,
-    "address": SERVED, "published": SERVED,
+    "append": (),
+    "flock": (),
+    "lockf": (),
+    "mapping": (),
+    "segment": CARRIED,
+    "pipeline": CARRIED,
+    "job": CARRIED,
+    "group": CARRIED,
+    "fifo": CARRIED,
+    "unix": CARRIED,
+    "msg": CARRIED,
+    "mq": CARRIED,
+    "fifo-in": CARRIED,
+    "unix-in": CARRIED,
+    "msg-in": CARRIED,
+    "mq-in": CARRIED,
+    "tree": MOVED,
+    "level": MOVED,
+    "checkpoint": MOVED,
+    "move": MOVED,
+    "address": SERVED,
+    "published": SERVED,
     "ps": DEATHS | {"ssid"},
     "stop": MOVED - {"stop"},
     "worker": (),
-}  # fmt: skip
+}
 """The faults under which an operation of each workload may fail."""
 
 
 def is_hit(
-    faults: Iterable[Fault], kinds: Collection[str], began: float, ended: float,
+    faults: Iterable[Fault],
+    kinds: Collection[str],
+    began: float,
+    ended: float,
     nodes: Collection[int] = NODES,
-) -> bool:  # fmt: skip
+) -> bool:
     """Return whether a fault of one of `kinds` was active on one of `nodes` between two times."""
     return any(
-        fault.kind in kinds and fault.node in nodes
-        and fault.began - SKEW_S < ended and began < fault.ended + SKEW_S
+        fault.kind in kinds
+        and fault.node in nodes
+        and fault.began - SKEW_S < ended
+        and began < fault.ended + SKEW_S
         for fault in faults
-    )  # fmt: skip
+    )
 
 
 def is_admitted(failed: Operation, faults: Sequence[Fault]) -> bool:
@@ -62,6 +83,8 @@ def add_cut_moves(faults: Sequence[Fault], operations: Iterable[Operation]) -> l
         dataclasses.replace(fault, kind="cut move")
         for fault in faults
         if fault.kind == "ssid"
-        and any(move.began - SKEW_S < fault.ended and fault.began < move.ended + SKEW_S
-                for move in moves)
-    ]  # fmt: skip
+        and any(
+            move.began - SKEW_S < fault.ended and fault.began < move.ended + SKEW_S
+            for move in moves
+        )
+    ]

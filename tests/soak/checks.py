@@ -105,10 +105,13 @@ def check_delivered(
     for one in sends:
         if lost := [word for word in one.values if word not in arrived]:
             passed = min(
-                (arrived.get(later.values[0], math.inf) for later in sends
-                 if later.target == one.target and later.began > one.ended + SKEW_S),
+                (
+                    arrived.get(later.values[0], math.inf)
+                    for later in sends
+                    if later.target == one.target and later.began > one.ended + SKEW_S
+                ),
                 default=math.inf,
-            )  # fmt: skip
+            )
             if not is_hit(faults, CARRIED, one.began, passed):
                 yield f"{' '.join(lost)} did not arrive at node{one.target}: {one}"
 

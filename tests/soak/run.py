@@ -165,10 +165,14 @@ class Run:
 
     def _await_pending(self, *workloads: str) -> None:
         now = steady_time()
-        self._wait(lambda: (
-            str(one) for one in self._journal.pending()
-            if one.began < now and one.workload in workloads
-        ), "an operation has ended")  # fmt: skip
+        self._wait(
+            lambda: (
+                str(one)
+                for one in self._journal.pending()
+                if one.began < now and one.workload in workloads
+            ),
+            "an operation has ended",
+        )
 
     def _find_untried(self) -> list[str]:
         done = checks.succeeded(self._journal.operations, *WORKLOADS)
@@ -205,11 +209,13 @@ class Run:
 
     def _check(self, *idle: Sample) -> None:
         operations, active = self._journal.snapshot()
-        require(itertools.chain(
-            checks.check_operations(operations, active),
-            growth.check_restarts([*self._journal.samples, *idle], active),
-            growth.check_memory(self._journal.samples, active),
-        ))  # fmt: skip
+        require(
+            itertools.chain(
+                checks.check_operations(operations, active),
+                growth.check_restarts([*self._journal.samples, *idle], active),
+                growth.check_memory(self._journal.samples, active),
+            )
+        )
 
     def _stop_workers(self) -> None:
         self._journal.say("the workloads end")
@@ -217,10 +223,13 @@ class Run:
         for one in running:
             one.ask_to_stop()
         self._await_pending(*WORKLOADS, "published")
-        self._wait(lambda: (
-            [str(one) for one in self._journal.pending()]
-            or [one.name for one in running if not one.has_stopped()]
-        ), "the workers have stopped")  # fmt: skip
+        self._wait(
+            lambda: (
+                [str(one) for one in self._journal.pending()]
+                or [one.name for one in running if not one.has_stopped()]
+            ),
+            "the workers have stopped",
+        )
         self._wait(lambda: checks.check_channels(*self._journal.snapshot()), "all words arrive")
         for one in running:
             one.end_receivers()

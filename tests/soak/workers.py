@@ -59,11 +59,15 @@ class NodeWorkers:
         self._offset = 0
         self._closed = threading.Event()
         self._tail: subprocess.Popen[bytes] | None = None
-        self._pid = probes.run(cluster, node, (
-            f"mkdir -m 777 {LOG.parent}; cd {SHARED}; setpriv --reuid {USER} --regid {USER} "
-            f"--clear-groups env SOAK_NODES={len(NODES)} "
-            f"python3 -m soak.node.main {node} {name} {seed}"
-        )).strip()  # fmt: skip
+        self._pid = probes.run(
+            cluster,
+            node,
+            (
+                f"mkdir -m 777 {LOG.parent}; cd {SHARED}; setpriv --reuid {USER} --regid {USER} "
+                f"--clear-groups env SOAK_NODES={len(NODES)} "
+                f"python3 -m soak.node.main {node} {name} {seed}"
+            ),
+        ).strip()
         self._thread = threading.Thread(target=self._follow, daemon=True)
         self._thread.start()
 
@@ -73,8 +77,10 @@ class NodeWorkers:
             words = "exec", "-c", str(self._cluster.number), "-n", str(self._node), "--"
             self._tail = self._cluster.ssi.person.start(
                 ["ssi", *words, "tail", "-f", "-c", f"+{self._offset + 1}", str(LOG)],
-                stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-            )  # fmt: skip
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+            )
             with self._tail:
                 for line in self._tail.stdout or ():
                     if line.endswith(b"\n"):

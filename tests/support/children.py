@@ -13,9 +13,13 @@ from typing import IO
 
 @contextlib.contextmanager
 def running(
-    argv: Sequence[str | Path], *, stdin: IO[bytes] | int | None = None,
-    stdout: int | None = None, pass_fds: Sequence[int] = (), env: dict[str, str] | None = None,
-) -> Iterator[subprocess.Popen[bytes]]:  # fmt: skip
+    argv: Sequence[str | Path],
+    *,
+    stdin: IO[bytes] | int | None = None,
+    stdout: int | None = None,
+    pass_fds: Sequence[int] = (),
+    env: dict[str, str] | None = None,
+) -> Iterator[subprocess.Popen[bytes]]:
     """Run `argv` until the block ends: a test that fails in it must not wait for the program."""
     with subprocess.Popen(argv, stdin=stdin, stdout=stdout, pass_fds=pass_fds, env=env) as process:
         try:

@@ -97,9 +97,14 @@ class Ssi:
         """Run ``ssi WORDS``; return how it ended."""
         self.has_faults |= words[:1] == ("net",)
         done = subprocess.run(
-            [*self.person.prefix, "ssi", *words], input=given or b"", capture_output=True,
-            env=self.person.environment, cwd=self.person.home, timeout=timeout_s, check=False,
-        )  # fmt: skip
+            [*self.person.prefix, "ssi", *words],
+            input=given or b"",
+            capture_output=True,
+            env=self.person.environment,
+            cwd=self.person.home,
+            timeout=timeout_s,
+            check=False,
+        )
         return Result(done.returncode, done.stdout.decode(), done.stderr.decode())
 
     def __call__(self, *words: str, given: bytes | None = None) -> str:
@@ -148,9 +153,13 @@ class Cluster(testing.Cluster):
         self.ssi("rm", str(self.number), *map(str, nodes))
 
     def try_run(
-        self, node: int, *argv: str, given: bytes | None = None, timeout_s: float = COMMAND_S,
+        self,
+        node: int,
+        *argv: str,
+        given: bytes | None = None,
+        timeout_s: float = COMMAND_S,
         ramdisk: bool = False,
-    ) -> Result:  # fmt: skip
+    ) -> Result:
         """Run `argv` in `node`; return how it ended."""
         if not self.uses_exec:
             with contextlib.suppress(NodeLost), contextlib.ExitStack() as stack:
@@ -189,9 +198,11 @@ class Cluster(testing.Cluster):
         """Start the Python `script` in `node`; its output is a pipe."""
         words = ["ssi", "exec", "-c", str(self.number), str(node), "--", "python3", "-c", script]
         return self.ssi.person.start(
-            [*words, *args], stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-        )  # fmt: skip
+            [*words, *args],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+        )
 
     def start(self, node: int, *argv: str) -> subprocess.Popen[bytes]:
         """Start `argv` in `node`; its input and its output are pipes."""
@@ -262,9 +273,8 @@ done 2>/dev/null
 def find_porter(cluster: Cluster, node: int) -> str:
     """Return the PID of a node's porter, "" if there is none."""
     return cluster.ssi(
-        "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--",
-        "sh", "-c", FIND_PORTER,
-    ).strip()  # fmt: skip
+        "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c", FIND_PORTER
+    ).strip()
 
 
 def set_fault(cluster: Cluster, node: int, fault: str) -> None:

@@ -22,9 +22,17 @@ from ssi.host.paths import TOP
 from ssi.provision.system import PACKAGES
 
 BASE = (
-    "systemd-sysv", "udev", "ifupdown", "dhcpcd-base", "linux-image-amd64", "zstd", "grub-pc-bin",
-    "openssh-server", "login", "python3-zstandard",
-)  # fmt: skip
+    "systemd-sysv",
+    "udev",
+    "ifupdown",
+    "dhcpcd-base",
+    "linux-image-amd64",
+    "zstd",
+    "grub-pc-bin",
+    "openssh-server",
+    "login",
+    "python3-zstandard",
+)
 SAN = "open-iscsi multipath-tools-boot grub-efi-amd64-bin"
 WORDS = "console=ttyS0 quiet mitigations=off no_timer_check net.ifnames=0 ssi_shell=ttyS1"
 MENU = """\
@@ -68,11 +76,16 @@ def base_artifact():
         (work / "key.asc").write_text(mirror.key)
         left_out = [f"--dpkgopt=path-exclude=/usr/share/{n}/*" for n in ("doc", "man", "locale")]
         run(
-            "mmdebstrap", "--variant=minbase", f"--include={packages}", *left_out,
+            "mmdebstrap",
+            "--variant=minbase",
+            f"--include={packages}",
+            *left_out,
             '--aptopt=Apt::Install-Recommends "false"',
             *(f"--aptopt={line}" for line in read_acquire_options()),
-            "trixie", work / "base.tar", mirror.line("trixie", work / "key.asc"),
-        )  # fmt: skip
+            "trixie",
+            work / "base.tar",
+            mirror.line("trixie", work / "key.asc"),
+        )
         return work / "base.tar"
 
     return Artifact("Debian", "machine/test/base.tar", {"packages": packages}, make)

@@ -91,9 +91,12 @@ def spoil(cluster: Cluster, node: int, images: str) -> None:
 
 
 def check_stays(
-    cluster: Cluster, pid: str, node: int, images: str = "pagemap-*.img",
+    cluster: Cluster,
+    pid: str,
+    node: int,
+    images: str = "pagemap-*.img",
     said: str = "the process cannot come home",
-) -> None:  # fmt: skip
+) -> None:
     """Have a move to a node fail, and the process stay."""
     before = cluster.run(3, "where_pid", pid)
     spoil(cluster, node, images)

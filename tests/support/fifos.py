@@ -341,8 +341,9 @@ class Actor:
         words = ["ssi", "exec", "-c", str(self.cluster.number), str(self.node), "--"]
         return self.cluster.ssi.person.start(
             [*words, "sh", "-c", 'echo $$; exec python3 -c "$0"', self.agent],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-        )  # fmt: skip
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
 
     def _start_apart(self, via: int) -> subprocess.Popen[bytes]:
         """Start the process detached from the daemons of its node."""
@@ -352,8 +353,9 @@ class Actor:
         words = ["ssi", "exec", "-c", str(self.cluster.number), str(via), "--"]
         return self.cluster.ssi.person.start(
             [*words, "python3", "-c", BRIDGE, f"192.168.50.{self.node}", port],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-        )  # fmt: skip
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
 
     def _hear(self) -> None:
         assert self._process.stdout

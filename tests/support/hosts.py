@@ -38,9 +38,15 @@ echo
 exec "$@"
 """
 SSHD = (
-    "-De", "-f/dev/null", f"-p{PORT}", "-oLogLevel=ERROR", "-oPidFile=none",
-    "-oStrictModes=no", "-oAuthenticationMethods=publickey", "-oAuthorizedKeysFile=.ssh/key.pub",
-)  # fmt: skip
+    "-De",
+    "-f/dev/null",
+    f"-p{PORT}",
+    "-oLogLevel=ERROR",
+    "-oPidFile=none",
+    "-oStrictModes=no",
+    "-oAuthenticationMethods=publickey",
+    "-oAuthorizedKeysFile=.ssh/key.pub",
+)
 CONFIG = f"""\
 Host *
     Port {PORT}
@@ -71,9 +77,12 @@ def _unpack_sshd(directory):
         subprocess.run(["dpkg-deb", "-x", package, directory], check=True)
     helpers = directory.glob("usr/lib/openssh/sshd-*")
     return [
-        "env", f"LD_LIBRARY_PATH={directory}/usr/lib/x86_64-linux-gnu", directory / "usr/sbin/sshd",
-        *SSHD, *(f"-o{path.name.replace('-', '')}path={path}" for path in helpers),
-    ]  # fmt: skip
+        "env",
+        f"LD_LIBRARY_PATH={directory}/usr/lib/x86_64-linux-gnu",
+        directory / "usr/sbin/sshd",
+        *SSHD,
+        *(f"-o{path.name.replace('-', '')}path={path}" for path in helpers),
+    ]
 
 
 class Host:
@@ -95,10 +104,24 @@ class Host:
         self.close()
         person = self._person
         parent = self._start(
-            "unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", BOOT, "sh",
-            self.home, person.home, person.top, *person.prefix[:-1], "--pdeathsig=KILL",
-            *self._sshd, f"-h{person.home}/.ssh/key", stdout=subprocess.PIPE,
-        )  # fmt: skip
+            "unshare",
+            "--net",
+            "--pid",
+            "--mount-proc",
+            "--kill-child",
+            "sh",
+            "-ec",
+            BOOT,
+            "sh",
+            self.home,
+            person.home,
+            person.top,
+            *person.prefix[:-1],
+            "--pdeathsig=KILL",
+            *self._sshd,
+            f"-h{person.home}/.ssh/key",
+            stdout=subprocess.PIPE,
+        )
         assert parent.stdout.readline()
         self._init = int(Path(f"/proc/{parent.pid}/task/{parent.pid}/children").read_text())
         far = f"{self.device}f"

@@ -119,8 +119,16 @@ class Stranger:
 
     def greet(self, as_node: int, **fields: object) -> None:
         """Say a hello as a node, with other fields than it should have."""
-        self.say(**{"is": "hello", "version": 3, "cluster": CLUSTER, "node": as_node,
-                    "boot": boot(as_node), **fields})  # fmt: skip
+        self.say(
+            **{
+                "is": "hello",
+                "version": 3,
+                "cluster": CLUSTER,
+                "node": as_node,
+                "boot": boot(as_node),
+                **fields,
+            }
+        )
 
     async def read(self) -> Message | None:
         """Return the next message, None at the end."""

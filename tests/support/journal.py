@@ -51,9 +51,13 @@ def start_writers(cluster: Cluster, nodes: Iterable[int]) -> dict[int, Writer]:
 
 
 def wait_for_records(
-    writers: Mapping[int, Writer], *, each: int = 0, more_than: Mapping[int, int] | None = None,
-    by: int = 0, nodes: Iterable[int] | None = None,
-) -> None:  # fmt: skip
+    writers: Mapping[int, Writer],
+    *,
+    each: int = 0,
+    more_than: Mapping[int, int] | None = None,
+    by: int = 0,
+    nodes: Iterable[int] | None = None,
+) -> None:
     """Wait until each writer has acknowledged `each` records, or `by` more than before."""
     wanted = {n: (more_than or {}).get(n, each) + by for n in (nodes or writers)}
     wait_until(

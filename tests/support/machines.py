@@ -102,16 +102,37 @@ class Machine:
     def switch_on(self, *options):
         wire, mac = self.hub.wires[self.number][1].fileno(), f"52:54:00:00:0{{}}:0{self.number}"
         argv = [
-            "qemu-system-x86_64", "-nodefaults", "-display", "none", "-accel", "tcg", "-smp", "2",
-            "-cpu", "qemu64", "-m", "1024", "-serial", f"file:{self.console}",
-            "-serial", f"unix:{self._stem}.shell,server=on,wait=off",
-            "-monitor", f"unix:{self._stem}.monitor,server=on,wait=off",
-            "-netdev", f"{self.outside},hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22",
-            "-netdev", f"dgram,id=inside,local.type=fd,local.str={wire}",
-            "-device", f"virtio-net-pci,netdev=outside,mac={mac.format(0)},romfile=",
-            "-device", f"virtio-net-pci,netdev=inside,id=card,mac={mac.format(1)}",
-            "-device", "virtio-rng-pci", *self.hardware, *options,
-        ]  # fmt: skip
+            "qemu-system-x86_64",
+            "-nodefaults",
+            "-display",
+            "none",
+            "-accel",
+            "tcg",
+            "-smp",
+            "2",
+            "-cpu",
+            "qemu64",
+            "-m",
+            "1024",
+            "-serial",
+            f"file:{self.console}",
+            "-serial",
+            f"unix:{self._stem}.shell,server=on,wait=off",
+            "-monitor",
+            f"unix:{self._stem}.monitor,server=on,wait=off",
+            "-netdev",
+            f"{self.outside},hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22",
+            "-netdev",
+            f"dgram,id=inside,local.type=fd,local.str={wire}",
+            "-device",
+            f"virtio-net-pci,netdev=outside,mac={mac.format(0)},romfile=",
+            "-device",
+            f"virtio-net-pci,netdev=inside,id=card,mac={mac.format(1)}",
+            "-device",
+            "virtio-rng-pci",
+            *self.hardware,
+            *options,
+        ]
         for disk in self.disks:
             argv += ["-drive", f"file={disk},format=raw,if=virtio,file.locking=off"]
         self.console.write_text("")

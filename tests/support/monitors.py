@@ -59,8 +59,10 @@ def serving_web(cluster: Cluster, *words: str) -> Iterator[tuple[subprocess.Pope
     """Run `ssi web`; yield its process and its address. The server may log no traceback."""
     server = cluster.ssi.person.start(
         ["ssi", "web", "-c", str(cluster.number), *words],
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-    )  # fmt: skip
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
     assert server.stdout
     try:
         yield server, server.stdout.readline().decode().strip()

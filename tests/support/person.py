@@ -34,11 +34,14 @@ class Person:
     def environment(self) -> dict[str, str]:
         """The person's environment, with nothing of pytest's."""
         return {
-            "HOME": str(self.home), "LANG": "C.UTF-8", "TERM": "xterm-256color",
+            "HOME": str(self.home),
+            "LANG": "C.UTF-8",
+            "TERM": "xterm-256color",
             "PATH": f"{self.top}/bin:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin",
-            "XDG_STATE_HOME": str(self.state), "XDG_CACHE_HOME": str(self.home / "cache"),
+            "XDG_STATE_HOME": str(self.state),
+            "XDG_CACHE_HOME": str(self.home / "cache"),
             "XDG_RUNTIME_DIR": str(self.home / "run"),
-        }  # fmt: skip
+        }
 
     @property
     def prefix(self) -> list[str]:
@@ -91,8 +94,16 @@ class Person:
 
 def _readable_top(home: Path) -> Path:
     """Return an installation that the person can read: the checkout, or a copy of it."""
-    probe = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "--",
-             str(TOP / ".venv/bin/python"), "-c", "import rich"]  # fmt: skip
+    probe = [
+        "setpriv",
+        "--reuid=65534",
+        "--regid=65534",
+        "--clear-groups",
+        "--",
+        str(TOP / ".venv/bin/python"),
+        "-c",
+        "import rich",
+    ]
     if subprocess.run(probe, capture_output=True, cwd="/", check=False).returncode == 0:
         return TOP
     top = home / "installation"
@@ -114,8 +125,9 @@ def normal_user(home: Path) -> Iterator[Person]:
     # useradd gives the account a range of subordinate users, which building a root needs.
     subprocess.run(
         ["useradd", "--no-create-home", "--home-dir", str(home), NAME],
-        check=True, capture_output=True,
-    )  # fmt: skip
+        check=True,
+        capture_output=True,
+    )
     uid = pwd.getpwnam(NAME).pw_uid
     home.mkdir(mode=0o755, exist_ok=True)
     person = Person(home, _readable_top(home), uid)

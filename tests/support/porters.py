@@ -101,9 +101,10 @@ def connect_as_peer(node: int, to: int) -> socket.socket:
     line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     line.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     sandbox.call_libc(
-        "bindresvport", line.fileno(),
+        "bindresvport",
+        line.fileno(),
         ctypes.create_string_buffer(struct.pack("H2x4B8x", socket.AF_INET, 127, 0, 0, node)),
-    )  # fmt: skip
+    )
     line.connect((f"127.0.0.{to}", PORT))
     line.sendall(Frame(HELLO, data=struct.pack("II", VERSION, node) + TOKEN).pack())
     return line

@@ -33,11 +33,15 @@ def debian(suite, work, *packages):
     # A snapshot of a mirror has a signed, but expired Release file for the next suite.
     settings.append('Acquire::Check-Valid-Until "false"')
     call(
-        "mmdebstrap", "--variant=minbase", *(f"--aptopt={line}" for line in settings),
+        "mmdebstrap",
+        "--variant=minbase",
+        *(f"--aptopt={line}" for line in settings),
         *(f"--dpkgopt=path-exclude=/usr/share/{one}/*" for one in ("doc", "man", "locale")),
         *(f"--include={name}" for name in packages),
-        suite, work / "root.tar", mirror.line(suite, work / "key.asc"),
-    )  # fmt: skip
+        suite,
+        work / "root.tar",
+        mirror.line(suite, work / "key.asc"),
+    )
     return work / "root.tar"
 
 
@@ -133,11 +137,15 @@ def layered(work):
 
 
 MAKERS = {
-    "bookworm": partial(debian, "bookworm"), "forky": partial(debian, "forky"),
-    "musl": musl, "layered": layered, "busybox": fetch_busybox,
-    "centos7": partial(red_hat, "2.17"), "centos6": partial(red_hat, "2.12"),
+    "bookworm": partial(debian, "bookworm"),
+    "forky": partial(debian, "forky"),
+    "musl": musl,
+    "layered": layered,
+    "busybox": fetch_busybox,
+    "centos7": partial(red_hat, "2.17"),
+    "centos6": partial(red_hat, "2.12"),
     "host": lambda work: debian("bookworm", work, "python3", "passt"),
-}  # fmt: skip
+}
 
 
 def make_sample(name: str) -> Path:

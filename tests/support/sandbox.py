@@ -39,9 +39,15 @@ _AT_FDCWD = -100
 
 # gcc's shared UBSan ignores log_path. Its ASan may clash with the address of a PIE.
 _SANITIZE = (
-    "-O1", "-g", "-U_FORTIFY_SOURCE", "-fsanitize=address,undefined", "-fno-sanitize-recover=all",
-    "-static-libasan", "-static-libubsan", "-no-pie",
-)  # fmt: skip
+    "-O1",
+    "-g",
+    "-U_FORTIFY_SOURCE",
+    "-fsanitize=address,undefined",
+    "-fno-sanitize-recover=all",
+    "-static-libasan",
+    "-static-libubsan",
+    "-no-pie",
+)
 
 # Reports go to files, because the programs' children close their standard error.
 _ENVIRONMENT = {
@@ -179,8 +185,15 @@ def _enter_root() -> None:
     os.chdir("/mnt")
     _mount("/usr", "usr", flags=_BIND | _RECURSIVE)
     read_only = struct.pack("4Q", 1, 0, 0, 0)
-    call_libc("syscall", _MOUNT_SETATTR, _AT_FDCWD, b"usr", _AT_RECURSIVE,
-              read_only, ctypes.c_size_t(len(read_only)))  # fmt: skip
+    call_libc(
+        "syscall",
+        _MOUNT_SETATTR,
+        _AT_FDCWD,
+        b"usr",
+        _AT_RECURSIVE,
+        read_only,
+        ctypes.c_size_t(len(read_only)),
+    )
     _mount("proc", "proc", "proc")
     _mount("dev", "dev", "tmpfs", options="size=1m")
     _mount("pts", "dev/pts", "devpts", options="ptmxmode=666,max=64")

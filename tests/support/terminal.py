@@ -33,9 +33,13 @@ class Terminal:
     def __init__(self, person: Person, *argv: str) -> None:
         words = [*person.prefix, *argv]
         self._child: pexpect.spawn[bytes] = pexpect.spawn(
-            words[0], words[1:], env=person.environment, cwd=str(person.home),
-            timeout=APPEARS_S, dimensions=(ROWS, COLUMNS),
-        )  # fmt: skip
+            words[0],
+            words[1:],
+            env=person.environment,
+            cwd=str(person.home),
+            timeout=APPEARS_S,
+            dimensions=(ROWS, COLUMNS),
+        )
         # Otherwise each thing typed waits for 50 ms.
         self._child.delaybeforesend = None
         self._child.logfile_read = self._shown = io.BytesIO()

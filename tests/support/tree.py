@@ -57,7 +57,12 @@ def find_tool(name: str, package: str) -> str:
 def check_tool(name: str, *args: str, package: str | None = None) -> None:
     """Run a tool over the project; the tool's output is the test's failure message."""
     done = subprocess.run(
-        [find_tool(name, package or name), *args], cwd=TOP, check=False, text=True,
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-    )  # fmt: skip
+        [find_tool(name, package or name), *args],
+        cwd=TOP,
+        check=False,
+        text=True,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+    )
     assert done.returncode == 0, f"{name}:\n{done.stdout}"

@@ -20,10 +20,23 @@ class Worker:
     def __init__(self, cluster: Cluster, node: int, *words: str) -> None:
         self.lines: list[str] = []
         self._process = cluster.ssi.person.start(
-            ["ssi", "exec", "-c", str(cluster.number), str(node), "--", "bash", "-c", NAME_ITSELF,
-             "worker", *words],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-        )  # fmt: skip
+            [
+                "ssi",
+                "exec",
+                "-c",
+                str(cluster.number),
+                str(node),
+                "--",
+                "bash",
+                "-c",
+                NAME_ITSELF,
+                "worker",
+                *words,
+            ],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+        )
         assert self._process.stdout
         self.pid = self._process.stdout.readline().decode().strip()
         self._reader = threading.Thread(target=self._read)

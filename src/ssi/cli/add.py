@@ -17,11 +17,17 @@ from ssi.host.far.placement import parse_host
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("words", metavar="[CLUSTER] NODE", nargs="+")
-    parser.add_argument("--host", type=parse_host,
-                        help="run the nodes there, by ssh (default: a node's last host, or "
-                             "localhost)")  # fmt: skip
-    parser.add_argument("--console", choices=("auto", "none", "xterm", "tmux"), default="auto",
-                        help="windows for the consoles")  # fmt: skip
+    parser.add_argument(
+        "--host",
+        type=parse_host,
+        help="run the nodes there, by ssh (default: a node's last host, or localhost)",
+    )
+    parser.add_argument(
+        "--console",
+        choices=("auto", "none", "xterm", "tmux"),
+        default="auto",
+        help="windows for the consoles",
+    )
     add_json(parser)
 
 

@@ -30,15 +30,25 @@ from ssi.provision.invitation import Invitation
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     methods = parser.add_mutually_exclusive_group()
-    methods.add_argument("--join", metavar="CODE", type=Invitation.parse,
-                     help="make this machine the invited node")  # fmt: skip
-    methods.add_argument("--pxe", metavar="MAC", type=table.parse_mac,
-                     help="boot the machine with this card on the interconnect; anybody on that "
-                          "network can read the cluster's keys meanwhile")  # fmt: skip
-    methods.add_argument("--serve", action="store_true",
-                     help="serve the boots of all such machines, without an end")  # fmt: skip
-    parser.add_argument("--outside", metavar="MAC", type=table.parse_mac,
-                        help="with --pxe: the card of the users' side, for DHCP")  # fmt: skip
+    methods.add_argument(
+        "--join", metavar="CODE", type=Invitation.parse, help="make this machine the invited node"
+    )
+    methods.add_argument(
+        "--pxe",
+        metavar="MAC",
+        type=table.parse_mac,
+        help="boot the machine with this card on the interconnect; anybody on that "
+        "network can read the cluster's keys meanwhile",
+    )
+    methods.add_argument(
+        "--serve", action="store_true", help="serve the boots of all such machines, without an end"
+    )
+    parser.add_argument(
+        "--outside",
+        metavar="MAC",
+        type=table.parse_mac,
+        help="with --pxe: the card of the users' side, for DHCP",
+    )
     parser.add_argument("--minutes", type=float, default=10, help="the invitation's time (10)")
     add_machine_options(parser)
 

@@ -28,40 +28,75 @@ from ssi.host.disk import is_root_image
 from ssi.host.paths import state_dir
 
 SHOWN = {
-    "kernel": ("kernel",), "ramdisk": ("userland", "ramdisk"), "root": ("userland", "root"),
+    "kernel": ("kernel",),
+    "ramdisk": ("userland", "ramdisk"),
+    "root": ("userland", "root"),
     "all": ("kernel", "userland", "ramdisk", "root"),
-}  # fmt: skip
+}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("what", nargs="?", choices=tuple(MADE), default="all",
-                        help="the images to build (default all)")  # fmt: skip
+    parser.add_argument(
+        "what",
+        nargs="?",
+        choices=tuple(MADE),
+        default="all",
+        help="the images to build (default all)",
+    )
     source = parser.add_mutually_exclusive_group()
-    source.add_argument("--source", type=Path, metavar="PATH",
-                        help="kernel sources from now on: a tarball or a tree")  # fmt: skip
-    source.add_argument("--default-source", action="store_true",
-                        help="forget --source, and use Debian's sources again")  # fmt: skip
-    parser.add_argument("--machine", action="store_true",
-                        help="the kernel of real machines, as Debian packages")  # fmt: skip
-    parser.add_argument("--dkms", action="store_true",
-                        help="only gfs2 and dlm, for machines with Debian's kernel")  # fmt: skip
-    parser.add_argument("--config", type=Path, metavar="FILE",
-                        help="with --machine: a configuration in place of Debian's")  # fmt: skip
-    parser.add_argument("--lsmod", type=Path, metavar="FILE",
-                        help="with --machine: only the drivers that lsmod has listed")  # fmt: skip
+    source.add_argument(
+        "--source",
+        type=Path,
+        metavar="PATH",
+        help="kernel sources from now on: a tarball or a tree",
+    )
+    source.add_argument(
+        "--default-source",
+        action="store_true",
+        help="forget --source, and use Debian's sources again",
+    )
+    parser.add_argument(
+        "--machine", action="store_true", help="the kernel of real machines, as Debian packages"
+    )
+    parser.add_argument(
+        "--dkms", action="store_true", help="only gfs2 and dlm, for machines with Debian's kernel"
+    )
+    parser.add_argument(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="with --machine: a configuration in place of Debian's",
+    )
+    parser.add_argument(
+        "--lsmod",
+        type=Path,
+        metavar="FILE",
+        help="with --machine: only the drivers that lsmod has listed",
+    )
     parser.add_argument("--suite", help=f"the root's Debian (default {SUITE})")
     parser.add_argument("--include", default="", metavar="PACKAGE,…", help="packages to add")
-    parser.add_argument("--recipe", type=Path, metavar="DIRECTORY",
-                        help="how another distribution becomes the root")  # fmt: skip
-    parser.add_argument("--from", dest="origin", type=Path, metavar="FILE",
-                        help="make the root of a tar, an OCI or Docker archive, or a "
-                             "directory")  # fmt: skip
-    parser.add_argument("-o", "--output", type=Path, metavar="IMAGE",
-                        help="write the root there, for `ssi start -r`")  # fmt: skip
+    parser.add_argument(
+        "--recipe", type=Path, metavar="DIRECTORY", help="how another distribution becomes the root"
+    )
+    parser.add_argument(
+        "--from",
+        dest="origin",
+        type=Path,
+        metavar="FILE",
+        help="make the root of a tar, an OCI or Docker archive, or a directory",
+    )
+    parser.add_argument(
+        "-o",
+        "--output",
+        type=Path,
+        metavar="IMAGE",
+        help="write the root there, for `ssi start -r`",
+    )
     parser.add_argument("--size", metavar="SIZE", help="the root's size (default 8G)")
     parser.add_argument("--force", action="store_true", help="rebuild fresh images, too")
-    parser.add_argument("--status", action="store_true",
-                        help="only show which images are stale, and why")  # fmt: skip
+    parser.add_argument(
+        "--status", action="store_true", help="only show which images are stale, and why"
+    )
     add_json(parser)
 
 
@@ -119,10 +154,15 @@ def _build_images(args: argparse.Namespace) -> list[BuildStatus]:
     if args.output:
         _check_output(args.output)
     options = BuildOptions(
-        args.source, SUITE if args.suite is None else args.suite,
-        tuple(args.include.replace(",", " ").split()), args.recipe, args.force, args.origin,
-        parse_root_size(args.size, "--size"), args.default_source,
-    )  # fmt: skip
+        args.source,
+        SUITE if args.suite is None else args.suite,
+        tuple(args.include.replace(",", " ").split()),
+        args.recipe,
+        args.force,
+        args.origin,
+        parse_root_size(args.size, "--size"),
+        args.default_source,
+    )
     if not args.status:
         with building() as report:
             build(args.what, options, report, args.output)

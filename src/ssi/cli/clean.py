@@ -17,10 +17,17 @@ ALL = "all"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("-f", "--force", action="store_true",
-                        help="first end supervisors that hang")  # fmt: skip
-    parser.add_argument("--kept", metavar="CLUSTER", nargs="?", const=ALL, default=None,
-                        help="also forget the root of a stopped cluster, or of all")  # fmt: skip
+    parser.add_argument(
+        "-f", "--force", action="store_true", help="first end supervisors that hang"
+    )
+    parser.add_argument(
+        "--kept",
+        metavar="CLUSTER",
+        nargs="?",
+        const=ALL,
+        default=None,
+        help="also forget the root of a stopped cluster, or of all",
+    )
     add_json(parser)
 
 

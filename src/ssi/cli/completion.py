@@ -29,22 +29,42 @@ NODES, ABSENT, CLUSTERS, KEPT = (
 )
 
 COMPLETED = {
-    ("start", "root"): shtab.FILE, ("start", "kernel"): shtab.FILE,
-    ("start", "initrd"): shtab.FILE, ("start", "cluster"): KEPT,
-    ("add", "words"): ABSENT, ("rm", "words"): NODES, ("stop", "words"): CLUSTERS,
-    ("console", "cluster"): CLUSTERS, ("console", "node"): NODES,
-    ("exec", "cluster"): CLUSTERS, ("exec", "node"): NODES,
-    ("cp", "cluster"): CLUSTERS, ("cp", "sources"): shtab.FILE, ("cp", "target"): shtab.FILE,
-    ("ps", "cluster"): CLUSTERS, ("kill", "cluster"): CLUSTERS,
-    ("migrate", "cluster"): CLUSTERS, ("migrate", "node"): NODES,
-    ("top", "cluster"): CLUSTERS, ("events", "cluster"): CLUSTERS, ("web", "cluster"): CLUSTERS,
-    ("web", "cert"): shtab.FILE, ("web", "key"): shtab.FILE, ("web", "password_file"): shtab.FILE,
-    ("logs", "cluster"): KEPT, ("logs", "nodes"): NODES,
-    ("publish", "cluster"): CLUSTERS, ("net", "cluster"): CLUSTERS, ("clean", "kept"): KEPT,
+    ("start", "root"): shtab.FILE,
+    ("start", "kernel"): shtab.FILE,
+    ("start", "initrd"): shtab.FILE,
+    ("start", "cluster"): KEPT,
+    ("add", "words"): ABSENT,
+    ("rm", "words"): NODES,
+    ("stop", "words"): CLUSTERS,
+    ("console", "cluster"): CLUSTERS,
+    ("console", "node"): NODES,
+    ("exec", "cluster"): CLUSTERS,
+    ("exec", "node"): NODES,
+    ("cp", "cluster"): CLUSTERS,
+    ("cp", "sources"): shtab.FILE,
+    ("cp", "target"): shtab.FILE,
+    ("ps", "cluster"): CLUSTERS,
+    ("kill", "cluster"): CLUSTERS,
+    ("migrate", "cluster"): CLUSTERS,
+    ("migrate", "node"): NODES,
+    ("top", "cluster"): CLUSTERS,
+    ("events", "cluster"): CLUSTERS,
+    ("web", "cluster"): CLUSTERS,
+    ("web", "cert"): shtab.FILE,
+    ("web", "key"): shtab.FILE,
+    ("web", "password_file"): shtab.FILE,
+    ("logs", "cluster"): KEPT,
+    ("logs", "nodes"): NODES,
+    ("publish", "cluster"): CLUSTERS,
+    ("net", "cluster"): CLUSTERS,
+    ("clean", "kept"): KEPT,
     **{(verb, "cluster"): CLUSTERS for verb in ("fault", "gdb", "pause", "resume", "tasks")},
-    ("gdb", "node"): NODES, ("tasks", "node"): NODES, ("start", "file"): shtab.FILE,
-    ("snapshot", "cluster"): KEPT, ("root", "cluster"): KEPT,
-}  # fmt: skip
+    ("gdb", "node"): NODES,
+    ("tasks", "node"): NODES,
+    ("start", "file"): shtab.FILE,
+    ("snapshot", "cluster"): KEPT,
+    ("root", "cluster"): KEPT,
+}
 """The completer of each argument, by verb and argparse's `dest`."""
 
 BASH = """
@@ -77,10 +97,13 @@ _ssi_NAMES() { compadd -- ${(f)"$(ssi completion NAMES 2>/dev/null)"}; }
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "what", metavar="|".join((*SHELLS, MANUAL)), choices=(*SHELLS, MANUAL, *NAMES),
-        help="the shell, or the manual page (the scripts themselves ask for: " + ", ".join(NAMES)
+        "what",
+        metavar="|".join((*SHELLS, MANUAL)),
+        choices=(*SHELLS, MANUAL, *NAMES),
+        help="the shell, or the manual page (the scripts themselves ask for: "
+        + ", ".join(NAMES)
         + ")",
-    )  # fmt: skip
+    )
 
 
 def run(args: argparse.Namespace) -> int:

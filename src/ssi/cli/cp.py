@@ -24,8 +24,9 @@ from ssi.host.cluster.spec import choose_kept, choose_running
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
-    parser.add_argument("-r", "-R", "--recursive", action="store_true",
-                        help="copy directories with their contents")  # fmt: skip
+    parser.add_argument(
+        "-r", "-R", "--recursive", action="store_true", help="copy directories with their contents"
+    )
     parser.add_argument("sources", metavar="SOURCE", nargs="+")
     parser.add_argument("target", metavar="TARGET")
 

@@ -27,17 +27,24 @@ from ssi.provision.install import Installer, InstallOptions
 
 def add_machine_options(parser: argparse.ArgumentParser) -> None:
     """Add the options that describe a machine."""
-    parser.add_argument("--interconnect", metavar="INTERFACE",
-                        help="the network card that leads to the other nodes")  # fmt: skip
-    parser.add_argument("--mirror", type=Path, metavar="DISK",
-                        help="an internal disk for a half of a mirrored root")  # fmt: skip
+    parser.add_argument(
+        "--interconnect", metavar="INTERFACE", help="the network card that leads to the other nodes"
+    )
+    parser.add_argument(
+        "--mirror", type=Path, metavar="DISK", help="an internal disk for a half of a mirrored root"
+    )
     parser.add_argument("--erase", action="store_true", help="use a disk that is not empty")
-    parser.add_argument("--bmc", metavar="URL", type=system.parse_bmc,
-                        help="the machine's power switch: ipmi://USER@ADDRESS[:PORT][/CIPHERSUITE] "
-                             "or redfish://USER@ADDRESS/redfish/v1/Systems/ID; the password comes "
-                             "from SSI_BMC_PASSWORD or the terminal")  # fmt: skip
-    parser.add_argument("--kernel", metavar="VERSION",
-                        help="a kernel in /boot (the newest -ssi, else the running)")  # fmt: skip
+    parser.add_argument(
+        "--bmc",
+        metavar="URL",
+        type=system.parse_bmc,
+        help="the machine's power switch: ipmi://USER@ADDRESS[:PORT][/CIPHERSUITE] "
+        "or redfish://USER@ADDRESS/redfish/v1/Systems/ID; the password comes "
+        "from SSI_BMC_PASSWORD or the terminal",
+    )
+    parser.add_argument(
+        "--kernel", metavar="VERSION", help="a kernel in /boot (the newest -ssi, else the running)"
+    )
 
 
 def read_options(args: argparse.Namespace) -> InstallOptions:
@@ -72,16 +79,33 @@ def _parse_network(text: str) -> str:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--disk", type=Path, help="the disk that all machines share")
     add_machine_options(parser)
-    parser.add_argument("--network", type=_parse_network, default="10.50.0.0/24",
-                        help="unused addresses for the interconnect (%(default)s)")  # fmt: skip
-    parser.add_argument("--mtu", type=int, default=1500,
-                        help="the interconnect's largest packet, which all cards and switches "
-                             "must take (1500)")  # fmt: skip
-    parser.add_argument("--token", metavar="MS", type=int, default=3000,
-                        help="time after which a silent node is suspected (3000)")  # fmt: skip
-    parser.add_argument("--watchdog", metavar="S", type=int, default=10,
-                        help="time after which a machine without its shared disk resets; sbd "
-                             "confirms a death after twice that time (10)")  # fmt: skip
+    parser.add_argument(
+        "--network",
+        type=_parse_network,
+        default="10.50.0.0/24",
+        help="unused addresses for the interconnect (%(default)s)",
+    )
+    parser.add_argument(
+        "--mtu",
+        type=int,
+        default=1500,
+        help="the interconnect's largest packet, which all cards and switches must take (1500)",
+    )
+    parser.add_argument(
+        "--token",
+        metavar="MS",
+        type=int,
+        default=3000,
+        help="time after which a silent node is suspected (3000)",
+    )
+    parser.add_argument(
+        "--watchdog",
+        metavar="S",
+        type=int,
+        default=10,
+        help="time after which a machine without its shared disk resets; sbd "
+        "confirms a death after twice that time (10)",
+    )
 
 
 def run(args: argparse.Namespace) -> int:

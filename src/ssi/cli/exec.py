@@ -33,12 +33,19 @@ NOT_FOUND = 127
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
     given = parser.add_mutually_exclusive_group()
-    given.add_argument("-i", "-it", "--tty", action="store_true", dest="terminal",
-                       help="give the command a terminal, shown in this terminal")  # fmt: skip
+    given.add_argument(
+        "-i",
+        "-it",
+        "--tty",
+        action="store_true",
+        dest="terminal",
+        help="give the command a terminal, shown in this terminal",
+    )
     given.add_argument("-n", "--no-input", action="store_true", help="give the command no input")
     parser.add_argument("-t", "--timeout", metavar="S", type=float, help="give up after S seconds")
-    parser.add_argument("--ramdisk", action="store_true",
-                        help="run the command in the ramdisk, not in the userland")  # fmt: skip
+    parser.add_argument(
+        "--ramdisk", action="store_true", help="run the command in the ramdisk, not in the userland"
+    )
     parser.add_argument("node", metavar="NODE")
     parser.add_argument("argv", metavar="-- CMD", nargs=argparse.REMAINDER)
 
@@ -62,9 +69,11 @@ def run(args: argparse.Namespace) -> int:
             raise UsageError("only one node can do that at a time", hint="name one node")
         argv = ["onall", "-n", fold_nodes(nodes), "--", *argv]
     manner = Manner(
-        ramdisk=args.ramdisk, input=not args.no_input, terminal=args.terminal,
+        ramdisk=args.ramdisk,
+        input=not args.no_input,
+        terminal=args.terminal,
         timeout_s=args.timeout,
-    )  # fmt: skip
+    )
     status = run_command(place, min(nodes), argv, manner)
     if status == NOT_FOUND and script:
         better = shlex.join(["ssi", "exec", args.node, "--", "sh", "-c", script])

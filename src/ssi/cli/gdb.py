@@ -31,10 +31,12 @@ SCRIPT = TOP / "src/ssi/host/uml/kernel.gdb"
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
-    parser.add_argument("--sources", action="store_true",
-                        help="download the sources of a package's kernel")  # fmt: skip
-    parser.add_argument("--lines", action="store_true",
-                        help="start at once, if need be without types and variables")  # fmt: skip
+    parser.add_argument(
+        "--sources", action="store_true", help="download the sources of a package's kernel"
+    )
+    parser.add_argument(
+        "--lines", action="store_true", help="start at once, if need be without types and variables"
+    )
     parser.add_argument("node", metavar="NODE", type=parse_node)
     parser.add_argument("words", metavar="-- OPTION", nargs=argparse.REMAINDER)
 

@@ -22,9 +22,13 @@ OWN = "ssi exec NODE -- kill PID"
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
-    parser.add_argument("-s", "--signal", metavar="SIGNAL", default="TERM",
-                        help="a signal's name or number, also written -9 or -HUP (default TERM; "
-                             "0 only checks)")  # fmt: skip
+    parser.add_argument(
+        "-s",
+        "--signal",
+        metavar="SIGNAL",
+        default="TERM",
+        help="a signal's name or number, also written -9 or -HUP (default TERM; 0 only checks)",
+    )
     parser.add_argument("pids", metavar="PID", nargs="+", help="a PID from `ssi ps`")
 
 

@@ -33,20 +33,36 @@ FOLLOWED = 10
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("-c", "--cluster", metavar="CLUSTER", type=parse_cluster,
-                        help="the cluster meant, running or stopped")  # fmt: skip
-    parser.add_argument("-f", "--follow", action="store_true",
-                        help="print new lines until Ctrl-C")  # fmt: skip
-    parser.add_argument("-n", "--lines", metavar="LINES", type=int, default=None,
-                        help=f"only the last LINES (all; {FOLLOWED} with -f)")  # fmt: skip
-    parser.add_argument("--since", metavar="WHEN", default=None,
-                        help="only from then on: 90s, 10m, 2h, 1d ago, or a time as it is shown "
-                        "(2026-11-21T07:33:10, UTC)")  # fmt: skip
-    parser.add_argument("--json", action="store_true",
-                        help="print JSON; with -f, an object a line")  # fmt: skip
-    parser.add_argument("nodes", metavar="NODE", nargs="*",
-                        help="only these nodes, as 1 2 or 1-3,7 (default: all, and the "
-                        "supervisor)")  # fmt: skip
+    parser.add_argument(
+        "-c",
+        "--cluster",
+        metavar="CLUSTER",
+        type=parse_cluster,
+        help="the cluster meant, running or stopped",
+    )
+    parser.add_argument("-f", "--follow", action="store_true", help="print new lines until Ctrl-C")
+    parser.add_argument(
+        "-n",
+        "--lines",
+        metavar="LINES",
+        type=int,
+        default=None,
+        help=f"only the last LINES (all; {FOLLOWED} with -f)",
+    )
+    parser.add_argument(
+        "--since",
+        metavar="WHEN",
+        default=None,
+        help="only from then on: 90s, 10m, 2h, 1d ago, or a time as it is shown "
+        "(2026-11-21T07:33:10, UTC)",
+    )
+    parser.add_argument("--json", action="store_true", help="print JSON; with -f, an object a line")
+    parser.add_argument(
+        "nodes",
+        metavar="NODE",
+        nargs="*",
+        help="only these nodes, as 1 2 or 1-3,7 (default: all, and the supervisor)",
+    )
 
 
 def parse_since(text: str, now_s: float) -> int:
@@ -66,9 +82,12 @@ def parse_since(text: str, now_s: float) -> int:
 
 def _row(line: LogLine) -> dict[str, Any]:
     return {
-        "time": render_time(line.time_us), "node": line.node or None, "view": line.view,
-        "source": line.source, "text": line.text,
-    }  # fmt: skip
+        "time": render_time(line.time_us),
+        "node": line.node or None,
+        "view": line.view,
+        "source": line.source,
+        "text": line.text,
+    }
 
 
 def _print(lines: Iterable[LogLine], *, as_json: bool) -> None:

@@ -27,19 +27,23 @@ WIDEST = 45
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-v", "--verbose", action="store_true", help="a line for each node")
-    parser.add_argument("-a", "--all", action="store_true",
-                        help="with --json: also the stopped clusters")  # fmt: skip
+    parser.add_argument(
+        "-a", "--all", action="store_true", help="with --json: also the stopped clusters"
+    )
     add_json(parser)
 
 
 def _describe(place: ClusterPlace, state: str, answer: wire.Message) -> dict[str, Any]:
     # A supervisor of an older version does not send the last two fields.
     return {
-        "id": place.id, "state": state,
-        "started": answer.get("started"), "nodes": answer.get("nodes", []),
-        "lost": answer.get("lost", []), "published": answer.get("published", []),
+        "id": place.id,
+        "state": state,
+        "started": answer.get("started"),
+        "nodes": answer.get("nodes", []),
+        "lost": answer.get("lost", []),
+        "published": answer.get("published", []),
         **({"paused": answer["paused"]} if answer.get("paused") else {}),
-    }  # fmt: skip
+    }
 
 
 def _status(place: ClusterPlace) -> dict[str, Any]:
@@ -124,13 +128,21 @@ def _print_lost(clusters: list[dict[str, Any]]) -> None:
 
 def _list_nodes(clusters: list[dict[str, Any]], *, hosts: bool) -> list[tuple[object, ...]]:
     return [
-        (cluster["id"], node["node"], node["state"], fold_nodes(node["ring"]),
-         "yes" if node["quorate"] else "no", f"{node['view']}: {fold_nodes(node['members'])}",
-         "*" if node["init_node"] == node["node"] else "", node["pid"],
-         *[node.get("host", MAIN)] * hosts, node["trouble"])
+        (
+            cluster["id"],
+            node["node"],
+            node["state"],
+            fold_nodes(node["ring"]),
+            "yes" if node["quorate"] else "no",
+            f"{node['view']}: {fold_nodes(node['members'])}",
+            "*" if node["init_node"] == node["node"] else "",
+            node["pid"],
+            *[node.get("host", MAIN)] * hosts,
+            node["trouble"],
+        )
         for cluster in clusters
         for node in cluster["nodes"]
-    ]  # fmt: skip
+    ]
 
 
 def describe_target(published: dict[str, Any]) -> str:

@@ -20,13 +20,26 @@ OWN = "the process stays there; `ssi ps` shows the processes that can move"
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
-    parser.add_argument("-w", "--whole", action="store_true",
-                        help="copy all memory before the processes resume")  # fmt: skip
+    parser.add_argument(
+        "-w", "--whole", action="store_true", help="copy all memory before the processes resume"
+    )
     whom = parser.add_mutually_exclusive_group()
-    whom.add_argument("-g", "--group", dest="kind", action="store_const", const="-g",
-                      help="PID is a process group's number: move the whole group")  # fmt: skip
-    whom.add_argument("-s", "--session", dest="kind", action="store_const", const="-s",
-                      help="PID is a session's number: move the whole session")  # fmt: skip
+    whom.add_argument(
+        "-g",
+        "--group",
+        dest="kind",
+        action="store_const",
+        const="-g",
+        help="PID is a process group's number: move the whole group",
+    )
+    whom.add_argument(
+        "-s",
+        "--session",
+        dest="kind",
+        action="store_const",
+        const="-s",
+        help="PID is a session's number: move the whole session",
+    )
     parser.add_argument("node", metavar="NODE", type=parse_node, help="the target node")
     parser.add_argument("pids", metavar="PID", nargs="+", help="a PID from `ssi ps`")
 

@@ -99,9 +99,13 @@ def reporting() -> Iterator[Report]:
         yield Lines()
         return
     columns = (
-        SpinnerColumn(finished_text="✓"), TextColumn("{task.description}"), BarColumn(),
-        TimeElapsedColumn(), TextColumn("left"), TimeRemainingColumn(),
-    )  # fmt: skip
+        SpinnerColumn(finished_text="✓"),
+        TextColumn("{task.description}"),
+        BarColumn(),
+        TimeElapsedColumn(),
+        TextColumn("left"),
+        TimeRemainingColumn(),
+    )
     with Progress(*columns, console=talk) as bars:
         report = Bars(bars)
         yield report

@@ -23,8 +23,9 @@ NUMBERS = {"PID", "PPID", "NODE", "TIME"}
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("cluster", metavar="CLUSTER", nargs="?", type=parse_cluster)
-    parser.add_argument("-a", "--all", action="store_true",
-                        help="also each node's kernel threads and daemons")  # fmt: skip
+    parser.add_argument(
+        "-a", "--all", action="store_true", help="also each node's kernel threads and daemons"
+    )
     add_json(parser)
 
 

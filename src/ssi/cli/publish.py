@@ -26,8 +26,9 @@ from ssi.host.net.published import Published
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("words", metavar="[CLUSTER] [ADDR:]PORT[:CLUSTERPORT]", nargs="*")
-    parser.add_argument("--remove", action="store_true",
-                        help="have these ports lead nowhere; their connections end")  # fmt: skip
+    parser.add_argument(
+        "--remove", action="store_true", help="have these ports lead nowhere; their connections end"
+    )
     cluster_option(parser)
     add_json(parser)
 

@@ -20,8 +20,9 @@ from ssi.provision import grub, netboot, root, system, table
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--kernel", metavar="VERSION",
-                        help="a kernel in /boot (the newest -ssi, else the running)")  # fmt: skip
+    parser.add_argument(
+        "--kernel", metavar="VERSION", help="a kernel in /boot (the newest -ssi, else the running)"
+    )
     parser.add_argument("--here", action="store_true", help="only this machine's boot entry")
 
 

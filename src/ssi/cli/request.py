@@ -20,9 +20,12 @@ ALL = "all"
 def cluster_option(parser: argparse.ArgumentParser) -> None:
     """Give `parser` the option -c/--cluster."""
     parser.add_argument(
-        "-c", "--cluster", metavar="CLUSTER", type=parse_cluster,
+        "-c",
+        "--cluster",
+        metavar="CLUSTER",
+        type=parse_cluster,
         help="the cluster meant; needed when several are running",
-    )  # fmt: skip
+    )
 
 
 def list_nodes(place: ClusterPlace) -> set[int]:

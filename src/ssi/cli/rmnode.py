@@ -23,8 +23,9 @@ from ssi.provision import grub, netboot, table
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("node", metavar="NODE", type=parse_node, nargs="?")
-    parser.add_argument("--gone", action="store_true",
-                        help="forget a machine that never boots as this node again")  # fmt: skip
+    parser.add_argument(
+        "--gone", action="store_true", help="forget a machine that never boots as this node again"
+    )
     parser.add_argument("--device", help="only remove the boot entry from this file system")
 
 

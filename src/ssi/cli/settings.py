@@ -29,13 +29,19 @@ def _list_options(spec: ClusterSpec) -> dict[str, Any]:
     images = {"kernel": spec.kernel, "initrd": spec.ramdisk}
     return {
         "nodes": str(spec.nodes) if spec.nodes else None,
-        "memory": f"{spec.memory_mib}M", "swap": f"{spec.swap_mib}M", "cpus": str(spec.cpus),
+        "memory": f"{spec.memory_mib}M",
+        "swap": f"{spec.swap_mib}M",
+        "cpus": str(spec.cpus),
         "token": None if spec.token_ms == choose_token(spec.nodes) else str(spec.token_ms),
-        "disks": spec.disks, "guarded": spec.guarded, "hosts": ",".join(spec.hosts) or None,
-        "data": f"{spec.data_mib}M" if spec.data_mib else None, "address": [*spec.addresses],
-        "publish": [*spec.publish], "volume": [*spec.volumes],
+        "disks": spec.disks,
+        "guarded": spec.guarded,
+        "hosts": ",".join(spec.hosts) or None,
+        "data": f"{spec.data_mib}M" if spec.data_mib else None,
+        "address": [*spec.addresses],
+        "publish": [*spec.publish],
+        "volume": [*spec.volumes],
         **{name: path for name, path in images.items() if not path.is_relative_to(built)},
-    }  # fmt: skip
+    }
 
 
 def render_settings(spec: ClusterSpec) -> str:

@@ -30,8 +30,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
     parser.add_argument("action", choices=("save", "restore", "ls", "rm"))
     parser.add_argument("name", metavar="NAME", nargs="?")
-    parser.add_argument("-f", "--force", action="store_true",
-                        help="restore, or replace a snapshot, without a question")  # fmt: skip
+    parser.add_argument(
+        "-f",
+        "--force",
+        action="store_true",
+        help="restore, or replace a snapshot, without a question",
+    )
     add_json(parser)
 
 

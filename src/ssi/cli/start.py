@@ -55,42 +55,83 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-s", "--swap", metavar="SIZE", help=f"swap of each node ({SWAP_MB}M)")
     parser.add_argument("-k", "--kernel", type=Path, help="UML kernel")
     parser.add_argument("-i", "--initrd", type=Path, metavar="RAMDISK", help="ramdisk")
-    parser.add_argument("-m", "--memory", metavar="SIZE",
-                        help=f"memory of each node, like 400M or 1G ({MEMORY_MB}M)")  # fmt: skip
+    parser.add_argument(
+        "-m",
+        "--memory",
+        metavar="SIZE",
+        help=f"memory of each node, like 400M or 1G ({MEMORY_MB}M)",
+    )
     parser.add_argument("--cpus", metavar="N", help="CPUs of each node (1)")
-    parser.add_argument("-c", "--cluster", type=parse_cluster,
-                        help=f"the cluster's number (default {FIRST_ID})")  # fmt: skip
+    parser.add_argument(
+        "-c", "--cluster", type=parse_cluster, help=f"the cluster's number (default {FIRST_ID})"
+    )
     parser.add_argument("--new", action="store_true", help="take a cluster number not used so far")
     parser.add_argument("--fresh", action="store_true", help="discard the cluster's kept root")
-    parser.add_argument("-p", "--publish", metavar="[ADDR:]PORT[:INNERPORT][@NODE|@cluster]",
-                        action="append", default=[],
-                        help="lead a port of this host to a port of a node (1) or of the cluster's "
-                             "address; see `ssi publish`")  # fmt: skip
-    parser.add_argument("--address", type=parse_cluster_address, action="append",
-                        help=f"a cluster address ({CLUSTER_ADDRESS}); there may be "
-                             "several")  # fmt: skip
-    parser.add_argument("--disks", type=int, choices=(1, 2),
-                        help="2: nodes 1 and 2 mirror the root on their own disks, and each node "
-                             f"has {MIRROR_MB} MB")  # fmt: skip
-    parser.add_argument("--hosts", metavar="HOST,…",
-                        help="run all but the first two nodes on these hosts, by ssh; "
-                             "localhost takes a full share")  # fmt: skip
-    parser.add_argument("--guarded", action="store_true",
-                        help="keep nodes' users out of the kernels' memory (slower)")  # fmt: skip
-    parser.add_argument("--token", metavar="MS", default=None,
-                        help=f"time after which a silent node is suspected ({TOKEN_MS}, "
-                             f"or {TOKEN_EACH_MS} for each node if that is more)")  # fmt: skip
-    parser.add_argument("--console", choices=("auto", "none", "xterm", "tmux"), default="auto",
-                        help="windows for the consoles")  # fmt: skip
-    parser.add_argument("-v", "--volume", metavar="HOSTDIR:NODEDIR[:ro]", action="append",
-                        default=[], help="mount a directory of this host in all nodes")  # fmt: skip
+    parser.add_argument(
+        "-p",
+        "--publish",
+        metavar="[ADDR:]PORT[:INNERPORT][@NODE|@cluster]",
+        action="append",
+        default=[],
+        help="lead a port of this host to a port of a node (1) or of the cluster's "
+        "address; see `ssi publish`",
+    )
+    parser.add_argument(
+        "--address",
+        type=parse_cluster_address,
+        action="append",
+        help=f"a cluster address ({CLUSTER_ADDRESS}); there may be several",
+    )
+    parser.add_argument(
+        "--disks",
+        type=int,
+        choices=(1, 2),
+        help="2: nodes 1 and 2 mirror the root on their own disks, and each node "
+        f"has {MIRROR_MB} MB",
+    )
+    parser.add_argument(
+        "--hosts",
+        metavar="HOST,…",
+        help="run all but the first two nodes on these hosts, by ssh; localhost takes a full share",
+    )
+    parser.add_argument(
+        "--guarded",
+        action="store_true",
+        help="keep nodes' users out of the kernels' memory (slower)",
+    )
+    parser.add_argument(
+        "--token",
+        metavar="MS",
+        default=None,
+        help=f"time after which a silent node is suspected ({TOKEN_MS}, "
+        f"or {TOKEN_EACH_MS} for each node if that is more)",
+    )
+    parser.add_argument(
+        "--console",
+        choices=("auto", "none", "xterm", "tmux"),
+        default="auto",
+        help="windows for the consoles",
+    )
+    parser.add_argument(
+        "-v",
+        "--volume",
+        metavar="HOSTDIR:NODEDIR[:ro]",
+        action="append",
+        default=[],
+        help="mount a directory of this host in all nodes",
+    )
     parser.add_argument("--data", metavar="SIZE", help="give each node a disk of its own, on /data")
     parser.add_argument("-f", "--file", type=Path, help=f"a project's settings (./{NAME})")
     parser.add_argument("--no-file", action="store_true", help=f"do not read ./{NAME}")
     parser.add_argument("--again", action="store_true", help="repeat the cluster's last settings")
     parser.add_argument("--wait", action="store_true", help="wait for the services, too")
-    parser.add_argument("--owner", metavar="PID", type=int, default=0,
-                        help="with --new: delete the cluster when that process ends")  # fmt: skip
+    parser.add_argument(
+        "--owner",
+        metavar="PID",
+        type=int,
+        default=0,
+        help="with --new: delete the cluster when that process ends",
+    )
     add_json(parser)
 
 
@@ -173,13 +214,24 @@ def _request(
     ramdisk = _image(args.initrd, config.ramdisk, built.ramdisk, "ramdisk")
     kernel = _image(args.kernel, config.kernel, built.kernel, "kernel")
     spec = ClusterSpec(
-        id=args.cluster, kernel=kernel, ramdisk=ramdisk,
-        root_source="", memory_mib=memory, disks=args.disks, swap_mib=swap, cpus=cpus,
-        token_ms=token or choose_token(count), nodes=count, hosts=tuple(names),
-        data_mib=data, volumes=tuple(map(str, volumes)), owner=args.owner,
-        publish=tuple(args.publish), guarded=args.guarded or config.guarded,
+        id=args.cluster,
+        kernel=kernel,
+        ramdisk=ramdisk,
+        root_source="",
+        memory_mib=memory,
+        disks=args.disks,
+        swap_mib=swap,
+        cpus=cpus,
+        token_ms=token or choose_token(count),
+        nodes=count,
+        hosts=tuple(names),
+        data_mib=data,
+        volumes=tuple(map(str, volumes)),
+        owner=args.owner,
+        publish=tuple(args.publish),
+        guarded=args.guarded or config.guarded,
         addresses=tuple(dict.fromkeys(args.address or [CLUSTER_ADDRESS])),
-    )  # fmt: skip
+    )
     software = built.software if ramdisk == built.ramdisk else None
     return StartRequest(tuple(range(1, count + 1)), spec, root, args.fresh, software, hosts)
 
@@ -208,8 +260,10 @@ def _prepare(
         digest += f" {describe_origin(project.root)} {project.size_mib}"
     if last and not request.fresh:
         if project and digest != last.preparation and not is_gone:
-            talk(f"{NAME} has another root, other packages or another set-up than the kept root; "
-                 "`--fresh` would replace that root")  # fmt: skip
+            talk(
+                f"{NAME} has another root, other packages or another set-up than the kept root; "
+                "`--fresh` would replace that root"
+            )
         file, digest = last.project, last.preparation
     elif project and project.digest:
         from ssi.cli.prepared import prepare_root  # noqa: PLC0415 - only projects need it

@@ -36,10 +36,12 @@ PER_NODE_S = 4
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("words", metavar="[CLUSTER] [NODE]", nargs="*")
     parser.add_argument(
-        "-t", "--timeout", metavar="S",
+        "-t",
+        "--timeout",
+        metavar="S",
         help=f"seconds (default: {PER_NODE_S} for each node of the cluster and at least "
         f"{CLUSTER_S}; 120 for a single node)",
-    )  # fmt: skip
+    )
     add_json(parser)
 
 

@@ -14,9 +14,12 @@ from ssi.cli.output import print_line
 
 
 def print_table(
-    headings: Sequence[str], rows: Iterable[Iterable[object]], *,
-    numbers: Collection[str] = (), cut: bool = False,
-) -> None:  # fmt: skip
+    headings: Sequence[str],
+    rows: Iterable[Iterable[object]],
+    *,
+    numbers: Collection[str] = (),
+    cut: bool = False,
+) -> None:
     """Print `rows` below `headings`.
 
     The columns in `numbers` are right-aligned. With `cut`, the last column is truncated to fit

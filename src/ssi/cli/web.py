@@ -33,12 +33,21 @@ MAKE_CERT = "openssl req -x509 -newkey rsa:3072 -noenc -subj /CN=ssi -out cert.p
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
     parser.add_argument("-p", "--port", type=int, default=0, help="the port (default: a free one)")
-    parser.add_argument("--listen", metavar="ADDRESS", type=ipaddress.ip_address,
-                        default="127.0.0.1", help="the address (default 127.0.0.1)")  # fmt: skip
+    parser.add_argument(
+        "--listen",
+        metavar="ADDRESS",
+        type=ipaddress.ip_address,
+        default="127.0.0.1",
+        help="the address (default 127.0.0.1)",
+    )
     parser.add_argument("--cert", metavar="FILE", type=Path, help="the certificate for TLS (PEM)")
     parser.add_argument("--key", metavar="FILE", type=Path, help="the certificate's key")
-    parser.add_argument("--password-file", metavar="FILE", type=Path,
-                        help="the first line is a password, in place of the token")  # fmt: skip
+    parser.add_argument(
+        "--password-file",
+        metavar="FILE",
+        type=Path,
+        help="the first line is a password, in place of the token",
+    )
 
 
 def _read_password(file: Path | None) -> str:

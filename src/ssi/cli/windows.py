@@ -74,9 +74,13 @@ def _open_xterm(cluster: int, node: int) -> str | None:
     # xterm gets its own session and streams, to outlive this command and end with the console.
     try:
         process = subprocess.Popen(
-            xterm_argv(cluster, node), start_new_session=True, cwd="/", stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-        )  # fmt: skip
+            xterm_argv(cluster, node),
+            start_new_session=True,
+            cwd="/",
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
         status = process.wait(FAILS_WITHIN_S)
     except OSError as error:
         return str(error)

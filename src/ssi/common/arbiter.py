@@ -111,10 +111,12 @@ class Arbiter:
 
     def with_rings(self, rings: Mapping[int, frozenset[int]]) -> Arbiter:
         """Return a copy in which some nodes have reported other rings."""
-        return Arbiter({
-            node: dataclasses.replace(known, ring=rings.get(node, known.ring))
-            for node, known in self._nodes.items()
-        })  # fmt: skip
+        return Arbiter(
+            {
+                node: dataclasses.replace(known, ring=rings.get(node, known.ring))
+                for node, known in self._nodes.items()
+            }
+        )
 
     def standing_orders(self, node: int) -> list[Order]:
         """Return the orders that `node` has received so far, for a restarted ssid."""

@@ -125,9 +125,14 @@ class Copy:
     # -- the receiver --------------------------------------------------------------------------
 
     def receive(
-        self, stream: IO[bytes], target: str, *, several: bool,
-        asked: Collection[str] | None = None, recursive: bool = True,
-    ) -> None:  # fmt: skip
+        self,
+        stream: IO[bytes],
+        target: str,
+        *,
+        several: bool,
+        asked: Collection[str] | None = None,
+        recursive: bool = True,
+    ) -> None:
         """Unpack `stream`: below `target` if that is a directory, else as `target`.
 
         A sender that is not trusted may send only the names in `asked`.
@@ -158,9 +163,12 @@ class Copy:
                     _settle(path, member)
 
     def _make(
-        self, archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path,
+        self,
+        archive: tarfile.TarFile,
+        member: tarfile.TarInfo,
+        path: Path,
         directories: list[tuple[Path, tarfile.TarInfo]],
-    ) -> None:  # fmt: skip
+    ) -> None:
         if member.isdir():
             if not _is_directory(path):
                 path.mkdir(0o700)

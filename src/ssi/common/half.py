@@ -13,9 +13,15 @@ from ssi.common.wire import Natural
 STORAGE_NODES = (1, 2)
 
 CREATE = (
-    "--create", "--run", "--level=1", "--raid-devices=2", "--metadata=1.0", "--bitmap=internal",
-    "--homehost=ssi", "--name=root",
-)  # fmt: skip
+    "--create",
+    "--run",
+    "--level=1",
+    "--raid-devices=2",
+    "--metadata=1.0",
+    "--bitmap=internal",
+    "--homehost=ssi",
+    "--name=root",
+)
 """mdadm's options for a new mirror. With format 1.0 each half is also a plain file system."""
 
 _BLOCK = 4096

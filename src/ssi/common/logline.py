@@ -66,9 +66,12 @@ def parse_line(text: str) -> LogLine | None:
     except ValueError:
         return None
     return LogLine(
-        (when - EPOCH) // timedelta(microseconds=1), node, int(found["view"]), found["source"],
+        (when - EPOCH) // timedelta(microseconds=1),
+        node,
+        int(found["view"]),
+        found["source"],
         found["text"],
-    )  # fmt: skip
+    )
 
 
 def split_text(text: str) -> list[str]:

@@ -91,45 +91,68 @@ def _check_library() -> Check:
 def _check_machine() -> Iterator[Check]:
     machine = platform.machine()
     yield _check(
-        "processor", Need.RUN, None if machine == "x86_64" else f"{machine}, not x86_64", machine,
+        "processor",
+        Need.RUN,
+        None if machine == "x86_64" else f"{machine}, not x86_64",
+        machine,
         "User-Mode Linux runs on x86_64 only",
-    )  # fmt: skip
+    )
     if SHIPPED.exists():
         yield _check_library()
     yield _check(
-        "python", Need.RUN, probes.try_imports(*MODULES), platform.python_version(),
+        "python",
+        Need.RUN,
+        probes.try_imports(*MODULES),
+        platform.python_version(),
         f"make -C {Path(sys.prefix).parent} setup",
-    )  # fmt: skip
+    )
     yield _check(
-        "seccomp", Need.RUN, probes.try_seccomp(), "allowed",
+        "seccomp",
+        Need.RUN,
+        probes.try_seccomp(),
+        "allowed",
         "nodes run their processes under a seccomp filter; let the container's policy allow it",
-    )  # fmt: skip
+    )
     yield _check(
-        "ptrace", Need.EXTRA, probes.try_ptrace(), "allowed",
+        "ptrace",
+        Need.EXTRA,
+        probes.try_ptrace(),
+        "allowed",
         "only debuggers and `ssi start --guarded` need it; in a container: --cap-add SYS_PTRACE",
-    )  # fmt: skip
+    )
 
 
 def _check_space() -> Iterator[Check]:
     wanted = NODE_MIB * START_NODES
     yield _check(
-        "memory files", Need.RUN, probes.try_executable_memory(), "executable",
+        "memory files",
+        Need.RUN,
+        probes.try_executable_memory(),
+        "executable",
         "nodes keep their memory in a memfd and run from it; let the security policy allow that",
-    )  # fmt: skip
+    )
     available = read_available_mib()
     yield _check(
-        "memory", Need.RUN,
+        "memory",
+        Need.RUN,
         None if available >= wanted else f"{available} MiB available, {wanted} are needed",
-        f"{available} MiB available, a node takes up to {NODE_MIB}", "start fewer nodes at a time",
-    )  # fmt: skip
+        f"{available} MiB available, a node takes up to {NODE_MIB}",
+        "start fewer nodes at a time",
+    )
     yield _check_free(
-        "room for builds", Need.BUILD, cache_dir(), STATE_MIB if SHIPPED.exists() else BUILD_MIB,
+        "room for builds",
+        Need.BUILD,
+        cache_dir(),
+        STATE_MIB if SHIPPED.exists() else BUILD_MIB,
         "free some space, or point XDG_CACHE_HOME to a larger disk",
-    )  # fmt: skip
+    )
     yield _check_free(
-        "room for clusters", Need.RUN, state_dir(), STATE_MIB,
+        "room for clusters",
+        Need.RUN,
+        state_dir(),
+        STATE_MIB,
         "free some space (`ssi clean --kept`), or point XDG_STATE_HOME to a larger disk",
-    )  # fmt: skip
+    )
 
 
 def _check_free(name: str, need: Need, directory: Path, wanted_mib: int, remedy: str) -> Check:
@@ -188,23 +211,31 @@ def _check_namespaces() -> Iterator[Check]:
     if os.getuid() == 0:
         return  # root has all the user numbers already
     yield _check(
-        "user namespaces", Need.BUILD, probes.try_command("unshare", "-Ur", "true"), "allowed",
+        "user namespaces",
+        Need.BUILD,
+        probes.try_command("unshare", "-Ur", "true"),
+        "allowed",
         "sysctl kernel.unprivileged_userns_clone=1 user.max_user_namespaces=10000 "
         "kernel.apparmor_restrict_unprivileged_userns=0",
-    )  # fmt: skip
+    )
     for table in (Path("/etc/subuid"), Path("/etc/subgid")):
         count = _count_ids(table)
         kind = table.name.removeprefix("sub")
         trouble = None if count >= SUBORDINATE_IDS else f"{count} of {SUBORDINATE_IDS} numbers"
         yield _check(
-            os.fspath(table), Need.BUILD, trouble, f"{count} numbers",
+            os.fspath(table),
+            Need.BUILD,
+            trouble,
+            f"{count} numbers",
             f"as root: usermod --add-sub{kind}s 100000-165535 {name_user()}",
-        )  # fmt: skip
+        )
     yield _check(
-        "newuidmap", Need.BUILD,
-        probes.try_command("unshare", "-U", "--map-root-user", "--map-auto", "true"), "works",
+        "newuidmap",
+        Need.BUILD,
+        probes.try_command("unshare", "-U", "--map-root-user", "--map-auto", "true"),
+        "works",
         "install uidmap; its programs must be set-user-id root",
-    )  # fmt: skip
+    )
 
 
 def _check_mirror() -> Check:

@@ -14,18 +14,36 @@ from ssi.common.wire import Value
 
 LIST = Path(__file__).with_name("packages.txt")
 
-FOR_SOURCES = frozenset({
-    "python3-venv", "gcc", "libc6-dev", "make", "flex", "bison", "bc", "patch", "xz-utils",
-    "musl-tools",
-})  # fmt: skip
+FOR_SOURCES = frozenset(
+    {
+        "python3-venv",
+        "gcc",
+        "libc6-dev",
+        "make",
+        "flex",
+        "bison",
+        "bc",
+        "patch",
+        "xz-utils",
+        "musl-tools",
+    }
+)
 """A copy of ssi that brings its built files along needs none of these packages."""
 
 FOR_DNF = {
-    "python3-venv": "python3", "libc6-dev": "glibc-devel glibc-static", "xz-utils": "xz",
-    "uidmap": "shadow-utils", "debian-archive-keyring": "debian-keyring", "musl-tools": "musl-gcc",
-    "clang-format": "clang-tools-extra", "iproute2": "iproute", "openssh-client": "openssh-clients",
-    "mmdebstrap": "", "lintian": "", "umoci": "",
-}  # fmt: skip
+    "python3-venv": "python3",
+    "libc6-dev": "glibc-devel glibc-static",
+    "xz-utils": "xz",
+    "uidmap": "shadow-utils",
+    "debian-archive-keyring": "debian-keyring",
+    "musl-tools": "musl-gcc",
+    "clang-format": "clang-tools-extra",
+    "iproute2": "iproute",
+    "openssh-client": "openssh-clients",
+    "mmdebstrap": "",
+    "lintian": "",
+    "umoci": "",
+}
 """Fedora's names where they differ from Debian's; empty if ssi knows no such package."""
 
 

@@ -33,13 +33,16 @@ def add_parser(text: Sections, parser: argparse.ArgumentParser) -> Sections:
     formatter.add_usage(parser.usage, actions, parser._mutually_exclusive_groups, prefix=" " * 7)
     options = [
         f"{formatter._format_action_invocation(one)} :: {formatter._expand_help(one)}"
-        for one in actions if one.help
-    ]  # fmt: skip
+        for one in actions
+        if one.help
+    ]
     parts = (parser.description, parser.epilog, text.get("DESCRIPTION"))
     return {
-        **text, "SYNOPSIS": formatter.format_help(), "OPTIONS": "\n".join(options),
+        **text,
+        "SYNOPSIS": formatter.format_help(),
+        "OPTIONS": "\n".join(options),
         "DESCRIPTION": "\n\n".join(filter(None, parts)),
-    }  # fmt: skip
+    }
 
 
 def _quote(text: str) -> str:

@@ -78,9 +78,12 @@ class NodeAccess(Access):
         pipe = asyncio.subprocess.PIPE
         try:
             process = await asyncio.create_subprocess_exec(
-                *argv, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe,
+                *argv,
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=pipe,
+                stderr=pipe,
                 start_new_session=True,
-            )  # fmt: skip
+            )
         except OSError as error:
             raise SsiError(f"{argv[0]}: {error.strerror}") from error
         assert process.stdout

@@ -34,10 +34,14 @@ class History:
         usages = [node.usage for node in sample.nodes if node.usage]
         if not usages or (self.points and abs(now_s - self.points[-1].time) < EVERY_S / 2):
             return
-        self.points.append(Point(
-            now_s, sum(one.cpu for one in usages) // len(usages),
-            sum(one.used_kib for one in usages) << 10, sum(one.disk for one in usages),
-            sum(one.network for one in usages),
-            # A node learns of the others' writes only after a while.
-            min((one.root_free_kib for one in usages if one.root_total_kib), default=0) << 10,
-        ))  # fmt: skip
+        self.points.append(
+            Point(
+                now_s,
+                sum(one.cpu for one in usages) // len(usages),
+                sum(one.used_kib for one in usages) << 10,
+                sum(one.disk for one in usages),
+                sum(one.network for one in usages),
+                # A node learns of the others' writes only after a while.
+                min((one.root_free_kib for one in usages if one.root_total_kib), default=0) << 10,
+            )
+        )

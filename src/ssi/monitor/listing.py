@@ -105,10 +105,11 @@ def explain_recovery(picture: Picture) -> str:
     """Return a line about a recovery that is under way, or an empty string."""
     nodes = picture.sample.nodes
     dead = [
-        one.node for one in nodes
+        one.node
+        for one in nodes
         if one.state in {"KCLEANUP", "UCLEANUP"}
         or (one.state == "UP" and not picture.runs(one.node))
-    ]  # fmt: skip
+    ]
     if dead:
         return f"Recovering from the loss of node {fold_nodes(dead)}: files may have to wait"
     is_recovering = any(one.usage and one.usage.is_recovering for one in nodes)

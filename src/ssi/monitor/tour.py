@@ -30,9 +30,10 @@ class Step(Value):
 
 def _find(picture: Picture, program: str) -> list[Process]:
     return [
-        one for one in picture.sample.processes
+        one
+        for one in picture.sample.processes
         if one.command.partition(" ")[0].rpartition("/")[2] == program
-    ]  # fmt: skip
+    ]
 
 
 def _runs_away(program: str) -> Check:
@@ -51,68 +52,94 @@ def _happened(kind: Kind) -> Check:
 
 STEPS = (
     Step(
-        "Several kernels", "The tour needs two nodes or more.", "add", "",
+        "Several kernels",
+        "The tour needs two nodes or more.",
+        "add",
+        "",
         "Each node is a Linux kernel with its own memory. All nodes agree on a numbered list of "
         "members, the view.",
         lambda picture, _: len(picture.members) > 1,
     ),
     Step(
-        "One root", "Write a file on one node, and read the file on another.", "run",
+        "One root",
+        "Write a file on one node, and read the file on another.",
+        "run",
         "echo hello >>~/greeting; onnode {other} tail -f ~/greeting",
         "tail prints hello, because all nodes have one root. tail runs on another node than its "
         "home, where the shell started it.",
         _runs_away("tail"),
     ),
     Step(
-        "One process space", "End tail with a signal.", "signal", "",
+        "One process space",
+        "End tail with a signal.",
+        "signal",
+        "",
         "A PID is valid on all nodes. kill found tail on the other node, and the shell saw an "
         "ordinary child end.",
         _is_gone("tail"),
     ),
     Step(
-        "A FIFO between nodes", "Write into a FIFO here, and read the FIFO on another node.", "run",
+        "A FIFO between nodes",
+        "Write into a FIFO here, and read the FIFO on another node.",
+        "run",
         "f=$(mktemp -u); mkfifo $f; vmstat 1 9 >$f & onnode {other} cat $f; rm $f",
         "vmstat writes a line a second, and cat prints the line from the other node. Devices, "
         "sockets and queues connect nodes in the same way.",
         _runs_away("cat"),
     ),
     Step(
-        "Work spreads", "Start three busy programs below bash-ll.", "run",
+        "Work spreads",
+        "Start three busy programs below bash-ll.",
+        "run",
         "bash-ll -c 'for i in 1 2 3; do timeout 15 md5sum /dev/zero & done; wait'",
         "The load leveller sent md5sum to nodes that had less to do: see their CPU figures. The "
         "programs end after 15 seconds.",
         lambda picture, _: len({one.node for one in _find(picture, "md5sum")}) > 1,
     ),
     Step(
-        "A program at work", "Start dbdemo, which prints its node and a record each second.", "run",
+        "A program at work",
+        "Start dbdemo, which prints its node and a record each second.",
+        "run",
         "cd /root/dbdemo; ./dbdemo alphabet",
         "dbdemo keeps one node busy, and has a file open. Leave dbdemo running.",
         lambda picture, _: _find(picture, "dbdemo"),
     ),
     Step(
-        "A process moves", "Move dbdemo to node{other}.", "move", "",
+        "A process moves",
+        "Move dbdemo to node{other}.",
+        "move",
+        "",
         "dbdemo goes on with the next record and prints its new node. The PID, the open file and "
         "the output are the same.",
         _runs_away("dbdemo"),
     ),
     Step(
-        "A process stays", "Pin dbdemo, then ask why dbdemo cannot move.", "pin", "",
+        "A process stays",
+        "Pin dbdemo, then ask why dbdemo cannot move.",
+        "pin",
+        "",
         "Neither migrate nor the load leveller moves a pinned process.",
         lambda picture, _: any(one.pinned for one in _find(picture, "dbdemo")),
     ),
     Step(
-        "A node dies", "Crash the node that runs dbdemo.", "crash", "",
+        "A node dies",
+        "Crash the node that runs dbdemo.",
+        "crash",
+        "",
         "The other nodes waited until the death was confirmed, and went on in a new view. Only "
         "the processes of the dead node ended.",
         _happened(Kind.NODEDOWN),
     ),
     Step(
-        "A node comes back", "Boot the node again.", "add", "",
+        "A node comes back",
+        "Boot the node again.",
+        "add",
+        "",
         "The node mounted the root and joined the next view. The tour ends here; docs/guide/ "
         "has more.",
         _happened(Kind.NODEUP),
     ),
-)  # fmt: skip
+)
 
 
 class Page(Value):
@@ -145,6 +172,11 @@ class Tour:
             text.format(other=min(others, default=2)) for text in (step.task, step.command)
         )
         return Page(
-            self.step, f"Step {self.step + 1} of {len(STEPS)}: {step.title}", task, step.how,
-            command, step.lesson if self.done else "", is_last=step is STEPS[-1],
-        )  # fmt: skip
+            self.step,
+            f"Step {self.step + 1} of {len(STEPS)}: {step.title}",
+            task,
+            step.how,
+            command,
+            step.lesson if self.done else "",
+            is_last=step is STEPS[-1],
+        )

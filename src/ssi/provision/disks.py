@@ -35,9 +35,14 @@ def _partition(disk: Path, sizes: dict[str, str]) -> list[str]:
     names = {name: uuid.uuid4() for name in sizes}
     script = "".join(f"size={sizes[name]},name=ssi-{name},uuid={names[name]}\n" for name in sizes)
     call(
-        "sfdisk", "--lock", "--label=gpt", "--wipe=always", "--wipe-partitions=always", str(disk),
+        "sfdisk",
+        "--lock",
+        "--label=gpt",
+        "--wipe=always",
+        "--wipe-partitions=always",
+        str(disk),
         given=script,
-    )  # fmt: skip
+    )
     paths = [f"/dev/disk/by-partuuid/{one}" for one in names.values()]
     call("udevadm", "wait", "--settle", "--timeout=120", *paths)
     return paths

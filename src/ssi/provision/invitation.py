@@ -56,9 +56,11 @@ async def offer(
     """Serve the invitation to the first machine with the code, and list that machine."""
     callers: asyncio.Queue[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = asyncio.Queue()
     server = await asyncio.start_server(
-        lambda reader, writer: callers.put_nowait((reader, writer)), str(invitation.host.ip), PORT,
+        lambda reader, writer: callers.put_nowait((reader, writer)),
+        str(invitation.host.ip),
+        PORT,
         ssl=invitation.security.come,
-    )  # fmt: skip
+    )
     announce()
     try:
         async with asyncio.timeout(timeout_s):

@@ -40,14 +40,24 @@ def server_argv(charter: Charter, own: int) -> list[str]:
     """Return the server's command. The server ignores machines that /etc/clustertab lacks."""
     rows, network = table.read_rows(), ipaddress.IPv4Network(charter.network)
     argv = [
-        "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--port=0",
-        "--user=root", "--leasefile-ro", f"--listen-address={rows[own].address}",
-        "--bind-interfaces", f"--dhcp-range={network.network_address},static,{network.netmask}",
-        "--dhcp-ignore=tag:!known", "--enable-tftp", f"--tftp-root={DIRECTORY}",
-        "--dhcp-userclass=set:ipxe,iPXE", "--dhcp-match=set:bios,option:client-arch,0",
+        "dnsmasq",
+        "--keep-in-foreground",
+        "--conf-file=/dev/null",
+        "--pid-file=",
+        "--port=0",
+        "--user=root",
+        "--leasefile-ro",
+        f"--listen-address={rows[own].address}",
+        "--bind-interfaces",
+        f"--dhcp-range={network.network_address},static,{network.netmask}",
+        "--dhcp-ignore=tag:!known",
+        "--enable-tftp",
+        f"--tftp-root={DIRECTORY}",
+        "--dhcp-userclass=set:ipxe,iPXE",
+        "--dhcp-match=set:bios,option:client-arch,0",
         "--dhcp-boot=tag:!ipxe,tag:bios,undionly.kpxe",
         "--dhcp-boot=tag:!ipxe,tag:!bios,snponly.efi",
-    ]  # fmt: skip
+    ]
     for row in rows.values():
         if not row.device:
             name = f"node{row.node}"

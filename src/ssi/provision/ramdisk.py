@@ -27,10 +27,29 @@ BASE = SHIPPED / "ramdisk.zst"
 PROGRAMS = ("bridge", "curl", "ip", "ipmitool", "nft", "sbd", "wg")
 
 MODULES = (
-    "crc32c_generic", "configfs", "dlm", "gfs2", "cuse", "wireguard", "vxlan", "nf_tables", "tun",
-    "ip_vs", "ip_vs_wlc", "ip_vs_wrr", "unix_diag", "tcp_diag", "udp_diag",
-    "i6300esb", "lpc_ich", "i2c_i801", "iTCO_wdt", "sp5100_tco", "wdat_wdt", "hpwdt",
-)  # fmt: skip
+    "crc32c_generic",
+    "configfs",
+    "dlm",
+    "gfs2",
+    "cuse",
+    "wireguard",
+    "vxlan",
+    "nf_tables",
+    "tun",
+    "ip_vs",
+    "ip_vs_wlc",
+    "ip_vs_wrr",
+    "unix_diag",
+    "tcp_diag",
+    "udp_diag",
+    "i6300esb",
+    "lpc_ich",
+    "i2c_i801",
+    "iTCO_wdt",
+    "sp5100_tco",
+    "wdat_wdt",
+    "hpwdt",
+)
 """ssid must not wait for a module of the root. The last line has the usual watchdogs."""
 
 MIRROR_MODULES = ("raid1", "nvme-tcp", "nvmet-tcp")

@@ -76,9 +76,14 @@ def _add_software(root: Path) -> None:
     for name in COMMANDS:
         call("dpkg-divert", f"--root={root}", "--local", "--rename", "--add", f"/usr/sbin/{name}")
     call(
-        "tar", "-xpf", str(SHIPPED / "software.tar"), "-C", str(root), "--exclude=./etc/hosts",
+        "tar",
+        "-xpf",
+        str(SHIPPED / "software.tar"),
+        "-C",
+        str(root),
+        "--exclude=./etc/hosts",
         "--exclude=./etc/resolv.conf",
-    )  # fmt: skip
+    )
     call("chroot", str(root), ADAPT)
     (root / "boot/grub/grub.cfg").unlink()  # or each new kernel would run update-grub
     hosts = root / "etc/hosts"

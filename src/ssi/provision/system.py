@@ -20,15 +20,36 @@ from ssi.host.build.options import BuildOptions, Report
 from ssi.host.paths import SHIPPED
 
 PACKAGES = (
-    "busybox", "curl", "dnsmasq-base", "fdisk", "gfs2-utils", "initramfs-tools", "ipmitool",
-    "iproute2", "ipxe", "mdadm", "nftables", "procps", "sbd", "wireguard-tools",
-)  # fmt: skip
+    "busybox",
+    "curl",
+    "dnsmasq-base",
+    "fdisk",
+    "gfs2-utils",
+    "initramfs-tools",
+    "ipmitool",
+    "iproute2",
+    "ipxe",
+    "mdadm",
+    "nftables",
+    "procps",
+    "sbd",
+    "wireguard-tools",
+)
 BMC_PORTS = {"ipmi": 623, "redfish": 443}
 BOND_OPTIONS = {
     "ad_lacp_rate": "lacp_rate",
-    **{key: key for key in ("miimon", "updelay", "downdelay", "xmit_hash_policy", "arp_interval",
-                            "arp_ip_target")},
-}  # fmt: skip
+    **{
+        key: key
+        for key in (
+            "miimon",
+            "updelay",
+            "downdelay",
+            "xmit_hash_policy",
+            "arp_interval",
+            "arp_ip_target",
+        )
+    },
+}
 """The settings of a bond that a node keeps: as `ip` prints them, and as it takes them."""
 
 Links = Mapping[str, Any]

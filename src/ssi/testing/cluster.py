@@ -53,10 +53,17 @@ class Cluster:
     """Each is called before a cluster ends whose block has raised an error."""
 
     def __init__(  # noqa: PLR0913
-        self, nodes: int | None = None, *, memory: int | str | None = None,
-        data: int | str | None = None, volumes: Sequence[str] = (), ports: Sequence[str] = (),
-        file: str | os.PathLike[str] | None = None, wait: bool = False, options: Sequence[str] = (),
-    ) -> None:  # fmt: skip
+        self,
+        nodes: int | None = None,
+        *,
+        memory: int | str | None = None,
+        data: int | str | None = None,
+        volumes: Sequence[str] = (),
+        ports: Sequence[str] = (),
+        file: str | os.PathLike[str] | None = None,
+        wait: bool = False,
+        options: Sequence[str] = (),
+    ) -> None:
         """The arguments are options of `ssi start`, and win over `file`, by default ./ssi.toml.
 
         Sizes are in MiB or have a unit. `data` is 1G by default; `options` has further words.

@@ -25,9 +25,15 @@ def run_ssi(*words: str, **variables: str) -> str:
     }
     # In a group of its own, the command gets one SIGINT at Ctrl-C, and has time to clean up.
     with subprocess.Popen(
-        [*program, *words], env=environment, process_group=0, text=True, errors="replace",
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-    ) as process:  # fmt: skip
+        [*program, *words],
+        env=environment,
+        process_group=0,
+        text=True,
+        errors="replace",
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    ) as process:
         try:
             output, errors = process.communicate()
         except BaseException:

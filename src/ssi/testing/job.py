@@ -42,9 +42,15 @@ class Job:
     """A running command, as `Node.spawn` returns it. Any thread may call its methods."""
 
     def __init__(
-        self, control: Path, node: int, args: Sequence[str], *, prefix: Sequence[str] = (),
-        environment: Mapping[str, str] | None = None, ramdisk: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        control: Path,
+        node: int,
+        args: Sequence[str],
+        *,
+        prefix: Sequence[str] = (),
+        environment: Mapping[str, str] | None = None,
+        ramdisk: bool = False,
+    ) -> None:
         self.node = node
         self.args = list(args)
         self.returncode: int | None = None

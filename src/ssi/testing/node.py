@@ -55,14 +55,22 @@ class Node:
     def _start(self, argv: tuple[Word, ...], env: Mapping[str, str] | None, cwd: Word) -> Job:
         prefix = [f"{BIN}/env", "-C", _spell(cwd), "--", *map("=".join, (env or {}).items())]
         return Job(
-            self.cluster.control, self.number, [*map(_spell, argv)],
-            prefix=prefix if env or cwd != "." else (), environment={"SSI_PROC": "local"},
-        )  # fmt: skip
+            self.cluster.control,
+            self.number,
+            [*map(_spell, argv)],
+            prefix=prefix if env or cwd != "." else (),
+            environment={"SSI_PROC": "local"},
+        )
 
     def run(
-        self, *argv: Word, check: bool = True, input: str | bytes = "",  # noqa: A002 - as in subprocess
-        timeout: float | None = COMMAND_S, env: Mapping[str, str] | None = None, cwd: Word = ".",
-    ) -> subprocess.CompletedProcess[str]:  # fmt: skip
+        self,
+        *argv: Word,
+        check: bool = True,
+        input: str | bytes = "",  # noqa: A002 - as in subprocess
+        timeout: float | None = COMMAND_S,
+        env: Mapping[str, str] | None = None,
+        cwd: Word = ".",
+    ) -> subprocess.CompletedProcess[str]:
         """Run a command to its end, without a shell. `env` adds variables.
 
         Raises CommandFailed (a CalledProcessError) if `check` is set, NodeLost, or TimeoutExpired.

@@ -56,10 +56,15 @@ class _Reporter:
         ]
         if self._keeps:
             cluster.keep()
-            self._sections.append((KEPT, (
-                f"cluster {number} is kept: `ssi exec -c {number} -it 1 bash` enters it, and "
-                f"`ssi stop {number}; ssi clean --kept {number}` removes it"
-            )))  # fmt: skip
+            self._sections.append(
+                (
+                    KEPT,
+                    (
+                        f"cluster {number} is kept: `ssi exec -c {number} -it 1 bash` enters it, "
+                        f"and `ssi stop {number}; ssi clean --kept {number}` removes it"
+                    ),
+                )
+            )
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_runtest_makereport(self) -> Generator[None, Any, None]:

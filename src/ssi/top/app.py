@@ -58,13 +58,21 @@ class App:
         self._keys: dict[str, Callable[[], None]] = {
             **{key: partial(self._toggle_panel, name) for key, name in PANELS.items()},
             "q": self._end,
-            "s": self._sort, "t": self._toggle_tree, "/": self._filter, "N": self._turn_nodes,
+            "s": self._sort,
+            "t": self._toggle_tree,
+            "/": self._filter,
+            "N": self._turn_nodes,
             "m": partial(self._act, Verb.MOVE, "Move process {} to node:"),
             "k": partial(self._act, Verb.SIGNAL, "Signal for process {} [TERM]:", "TERM"),
-            "c": partial(self._act, Verb.CRASH, "Crash node:"), "w": partial(self._act, Verb.WHY),
-            "p": self._pin, "a": self._add, "r": self._run, "T": self._toggle_tour,
-            "n": partial(self._step, 1), "b": partial(self._step, -1),
-        }  # fmt: skip
+            "c": partial(self._act, Verb.CRASH, "Crash node:"),
+            "w": partial(self._act, Verb.WHY),
+            "p": self._pin,
+            "a": self._add,
+            "r": self._run,
+            "T": self._toggle_tour,
+            "n": partial(self._step, 1),
+            "b": partial(self._step, -1),
+        }
 
     async def run(self) -> None:
         """Show the screen until the user quits."""
@@ -74,9 +82,13 @@ class App:
         # urwid reads a closed terminal for ever, and the loop would run no handler.
         signal.signal(signal.SIGHUP, signal.SIG_DFL)
         main = urwid.MainLoop(
-            self._screen.frame, texts.PALETTE, handle_mouse=False, input_filter=self._notice_keys,
-            unhandled_input=self._press, event_loop=urwid.AsyncioEventLoop(loop=loop),
-        )  # fmt: skip
+            self._screen.frame,
+            texts.PALETTE,
+            handle_mouse=False,
+            input_filter=self._notice_keys,
+            unhandled_input=self._press,
+            event_loop=urwid.AsyncioEventLoop(loop=loop),
+        )
         if os.environ.get("NO_COLOR") or os.environ.get("TERM", "").startswith("vt"):
             main.screen.set_terminal_properties(colors=1)
         with main.start():

@@ -51,9 +51,12 @@ HOW = {
 _NODE = "{:8}{:8}{:>5} {:15} {:>9} {:>7} {:>7}  {}"
 _PROCESS = "{:>7} {:>5} {:>4} {:8.8} {:2} {:>4} {:>7}  {}"
 _GRAPHS = {
-    "cpu": ("CPU", "%"), "memory": ("memory", ""), "disk": ("disk", "/s"),
-    "network": ("network", "/s"), "free": ("root free", ""),
-}  # fmt: skip
+    "cpu": ("CPU", "%"),
+    "memory": ("memory", ""),
+    "disk": ("disk", "/s"),
+    "network": ("network", "/s"),
+    "free": ("root free", ""),
+}
 _LEVELS = "▁▂▃▄▅▆▇" if locale.getencoding() == "UTF-8" else "_.-=*#"
 _BAR = 8
 _WIDTH = 81
@@ -107,9 +110,15 @@ def render_process(row: ProcessRow) -> Markup:
     one = row.process
     branch = "  " * (row.depth - 1) + "`- " if row.depth else ""
     line = _PROCESS.format(
-        one.pid, one.node, one.home, row.user, one.state + "P" * one.pinned, f"{one.cpu}%",
-        row.memory, branch + one.command,
-    )  # fmt: skip
+        one.pid,
+        one.node,
+        one.home,
+        row.user,
+        one.state + "P" * one.pinned,
+        f"{one.cpu}%",
+        row.memory,
+        branch + one.command,
+    )
     return "away" if one.node != one.home else None, line
 
 

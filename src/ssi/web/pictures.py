@@ -76,16 +76,23 @@ class _Viewer:
         picture = self._picture
         rows, nodes = list_processes(picture, self._choice), list(list_nodes(picture))
         return {
-            "name": picture.access.name, "contact": picture.contact, "summary": summarize(picture),
+            "name": picture.access.name,
+            "contact": picture.contact,
+            "summary": summarize(picture),
             "faults": picture.host.faults if picture.host else [],
             "networks": picture.host.networks if picture.host else {},
-            "services": list_services(picture), "recovery": explain_recovery(picture),
+            "services": list_services(picture),
+            "recovery": explain_recovery(picture),
             "point": picture.history.points[-1] if picture.history.points else None,
-            "nodes": nodes, "groups": group_nodes(nodes), "absent": find_absent(picture),
-            "processes": rows[:MAX_ROWS], "more": max(0, len(rows) - MAX_ROWS),
-            "beyond": list(_list_for_cards(rows)), "events": list(picture.events),
+            "nodes": nodes,
+            "groups": group_nodes(nodes),
+            "absent": find_absent(picture),
+            "processes": rows[:MAX_ROWS],
+            "more": max(0, len(rows) - MAX_ROWS),
+            "beyond": list(_list_for_cards(rows)),
+            "events": list(picture.events),
             "page": self._tour.show(picture) if self._tour else None,
-        }  # fmt: skip
+        }
 
 
 async def serve_picture(access: HostAccess, channel: Channel, options: Message) -> None:

@@ -29,15 +29,21 @@ from ssi.web.terminals import serve_console, serve_shell
 STATIC = Path(__file__).parent / "static"
 
 CHANNELS = {
-    "picture": serve_picture, "logs": serve_logs, "shell": serve_shell, "console": serve_console,
-}  # fmt: skip
+    "picture": serve_picture,
+    "logs": serve_logs,
+    "shell": serve_shell,
+    "console": serve_console,
+}
 
 HEADERS = [
     # xterm.js writes styles into the page.
-    ("Content-Security-Policy",
-     "default-src 'self'; style-src 'self' 'unsafe-inline'; frame-ancestors 'none'"),
-    ("X-Content-Type-Options", "nosniff"), ("Cache-Control", "no-cache"),
-]  # fmt: skip
+    (
+        "Content-Security-Policy",
+        "default-src 'self'; style-src 'self' 'unsafe-inline'; frame-ancestors 'none'",
+    ),
+    ("X-Content-Type-Options", "nosniff"),
+    ("Cache-Control", "no-cache"),
+]
 
 JSON = "application/json"
 MAX_MESSAGE = 64 * 1024
@@ -52,11 +58,13 @@ class Site:
     def __init__(self, access: HostAccess, door: Door) -> None:
         self._access = access
         self._door = door
-        self.app = Starlette(routes=[
-            WebSocketRoute("/{anywhere:path}", self._open_channel),
-            Route("/action", self._act, methods=["POST"]),
-            Mount("/", StaticFiles(directory=STATIC, html=True)),
-        ])  # fmt: skip
+        self.app = Starlette(
+            routes=[
+                WebSocketRoute("/{anywhere:path}", self._open_channel),
+                Route("/action", self._act, methods=["POST"]),
+                Mount("/", StaticFiles(directory=STATIC, html=True)),
+            ]
+        )
 
     async def _admit(self, connection: HTTPConnection, message: Message) -> None:
         # A browser lets any page open a WebSocket or post a form, and names that page's server.
@@ -107,11 +115,20 @@ def make_server(site: Site, cert: Path | None, key: Path | None) -> uvicorn.Serv
     if not (STATIC / "xterm").is_dir():
         raise SsiError("this copy of ssi lacks xterm.js", hint="run `make setup`, or install again")
     config = uvicorn.Config(
-        site.app, ssl_certfile=cert, ssl_keyfile=key, headers=HEADERS, server_header=False,
-        proxy_headers=False, lifespan="off", log_level="warning", ws="wsproto",
-        ws_max_size=MAX_MESSAGE, ws_ping_timeout=ASLEEP_S, ws_per_message_deflate=False,
+        site.app,
+        ssl_certfile=cert,
+        ssl_keyfile=key,
+        headers=HEADERS,
+        server_header=False,
+        proxy_headers=False,
+        lifespan="off",
+        log_level="warning",
+        ws="wsproto",
+        ws_max_size=MAX_MESSAGE,
+        ws_ping_timeout=ASLEEP_S,
+        ws_per_message_deflate=False,
         timeout_graceful_shutdown=3,
-    )  # fmt: skip
+    )
     try:
         config.load()
     except OSError as error:

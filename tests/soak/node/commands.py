@@ -26,9 +26,13 @@ SILENT_S = 2
 def job(*argv: str) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes], IO[bytes]]]:
     """Run a command as a group of its own; yield the leader, its input and its output."""
     with subprocess.Popen(
-        argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-        bufsize=0, process_group=0,
-    ) as leader:  # fmt: skip
+        argv,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        bufsize=0,
+        process_group=0,
+    ) as leader:
         assert leader.stdin
         assert leader.stdout
         try:
@@ -53,14 +57,19 @@ def pipeline(worker: Worker) -> None:
     digest = hashlib.sha1("".join(f"{i}\n" for i in range(n, 0, -1)).encode()).hexdigest()
     # A node that dies takes along its unsynced writes, and the offset that it has used last.
     unsynced = f"{{ onnode {a} echo a; echo b; onnode {b} echo {n}; }} >{file}; cat {file}"
-    script, output = worker.random.choice([
-        (f"seq {n} | onnode {a} tac | onnode {b} cat | sha1sum", f"{digest}  -\n"),
-        (f"onnode {a} onnode {b} sh -c 'uname -n; exit 42' || [ $? = 42 ]", f"node{b}\n"),
-        (f": >{file}; {{ onnode {a} sh -ec 'echo a; sync {file}'; echo b; "
-         f"onnode {b} sh -ec 'echo {n}; sync {file}'; }} >>{file}; cat {file}", f"a\nb\n{n}\n"),
-        (unsynced, f"a\nb\n{n}\n"),
-        (f"{{ onnode {a} yes {n} || [ $? = 141 ]; }} | onnode {b} head -1", f"{n}\n"),
-    ])  # fmt: skip
+    script, output = worker.random.choice(
+        [
+            (f"seq {n} | onnode {a} tac | onnode {b} cat | sha1sum", f"{digest}  -\n"),
+            (f"onnode {a} onnode {b} sh -c 'uname -n; exit 42' || [ $? = 42 ]", f"node{b}\n"),
+            (
+                f": >{file}; {{ onnode {a} sh -ec 'echo a; sync {file}'; echo b; "
+                f"onnode {b} sh -ec 'echo {n}; sync {file}'; }} >>{file}; cat {file}",
+                f"a\nb\n{n}\n",
+            ),
+            (unsynced, f"a\nb\n{n}\n"),
+            (f"{{ onnode {a} yes {n} || [ $? = 141 ]; }} | onnode {b} head -1", f"{n}\n"),
+        ]
+    )
     expect(worker.run(script), output, Failed if script == unsynced else Wrong)
 
 

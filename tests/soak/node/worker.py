@@ -85,10 +85,19 @@ class Worker:
 
     def log(self, outcome: str, text: str = "", values: Sequence[object] = ()) -> None:
         now, words = self.now(), tuple(map(str, values))
-        self._log(Operation(
-            self.workload, self.name, self._began, now, outcome, text, self.nodes, words,
-            self.target,
-        ))  # fmt: skip
+        self._log(
+            Operation(
+                self.workload,
+                self.name,
+                self._began,
+                now,
+                outcome,
+                text,
+                self.nodes,
+                words,
+                self.target,
+            )
+        )
 
     def received(self, word: str) -> None:
         """Log a receiver's word as an operation of its own."""
@@ -114,9 +123,13 @@ class Worker:
     def try_run(self, script: str, shell: str = "bash") -> subprocess.CompletedProcess[str]:
         self.step(script)
         return subprocess.run(
-            [shell, "-eo", "pipefail", "-c", script], stdin=subprocess.DEVNULL,
-            capture_output=True, text=True, errors="replace", check=False,
-        )  # fmt: skip
+            [shell, "-eo", "pipefail", "-c", script],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            check=False,
+        )
 
     def run(self, script: str, shell: str = "bash") -> str:
         """Return the output of a script, which must succeed."""

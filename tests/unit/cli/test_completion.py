@@ -41,8 +41,9 @@ def complete(script: Path, line: str, *, names: dict[str, str] | None = None) ->
     quoted = " ".join(f"'{word}'" for word in words)
     text = ASK.format(script=script, words=quoted, at=len(words) - 1)
     bash = find_tool("bash", "bash")
-    done = subprocess.run([bash, "--norc", "-c", text], check=True, capture_output=True, text=True,
-                          cwd=script.parent)  # fmt: skip
+    done = subprocess.run(
+        [bash, "--norc", "-c", text], check=True, capture_output=True, text=True, cwd=script.parent
+    )
     assert not done.stderr
     return set(done.stdout.split())
 
@@ -92,10 +93,17 @@ def test_stops_after_two_dashes(bash_script: Path, line: str) -> None:
 
 def test_a_person_presses_tab(bash_script: Path) -> None:
     shell = pexpect.spawn(
-        find_tool("bash", "bash"), ["--norc", "--noprofile", "-i"], encoding="utf-8", timeout=20,
-        env={"PS1": "> ", "TERM": "dumb", "PATH": f"{TOP}/bin:/usr/bin:/bin",
-             "HOME": str(bash_script.parent)},
-    )  # fmt: skip
+        find_tool("bash", "bash"),
+        ["--norc", "--noprofile", "-i"],
+        encoding="utf-8",
+        timeout=20,
+        env={
+            "PS1": "> ",
+            "TERM": "dumb",
+            "PATH": f"{TOP}/bin:/usr/bin:/bin",
+            "HOME": str(bash_script.parent),
+        },
+    )
     try:
         shell.sendline(f"source {bash_script}; bind 'set bell-style none'; echo rea''dy")
         shell.expect("ready")
@@ -113,9 +121,12 @@ def test_a_person_presses_tab_in_zsh(tmp_path: Path) -> None:
     fake.write_text("#!/bin/sh\n[ \"$2\" = nodes ] && printf '17\\n28\\n'\n")
     fake.chmod(0o755)
     shell = pexpect.spawn(
-        find_tool("zsh", "zsh"), ["-f", "-i"], encoding="utf-8", timeout=20,
+        find_tool("zsh", "zsh"),
+        ["-f", "-i"],
+        encoding="utf-8",
+        timeout=20,
         env={"PS1": "> ", "TERM": "dumb", "PATH": f"{tmp_path}:/usr/bin:/bin"},
-    )  # fmt: skip
+    )
     try:
         shell.sendline(f"unsetopt beep; fpath=({tmp_path} $fpath); autoload -U compinit")
         shell.sendline("compinit -u -D; echo rea''dy")

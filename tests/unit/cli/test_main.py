@@ -26,9 +26,12 @@ QUICK = ("exec", "ls", "console", "kill", "migrate", "net", "rm", "stop", "logs"
 def test_what_is_asked_often_loads_no_more_than_it_needs(verb: str) -> None:
     assert verb in VERBS
     done = subprocess.run(
-        [sys.executable, "-P", "-c", SHOW, verb], capture_output=True, text=True, check=True,
+        [sys.executable, "-P", "-c", SHOW, verb],
+        capture_output=True,
+        text=True,
+        check=True,
         env={"PYTHONPATH": str(TOP / "src")},
-    )  # fmt: skip
+    )
     assert done.stdout.split() == []
 
 
@@ -36,17 +39,23 @@ def test_exec_does_without_asyncio() -> None:
     """asyncio takes as long to load as all the rest, and scripts run many commands."""
     script = SHOW.replace('"rich"', '"asyncio"')
     done = subprocess.run(
-        [sys.executable, "-P", "-c", script, "exec"], capture_output=True, text=True, check=True,
+        [sys.executable, "-P", "-c", script, "exec"],
+        capture_output=True,
+        text=True,
+        check=True,
         env={"PYTHONPATH": str(TOP / "src")},
-    )  # fmt: skip
+    )
     assert done.stdout.split() == []
 
 
 @pytest.mark.parametrize(
     ("word", "hint"),
-    [("stat", "did you mean `ssi start`?"), ("status", "did you mean `ssi ls`?"),
-     ("frobnicate", "`ssi -h` lists them")],
-)  # fmt: skip
+    [
+        ("stat", "did you mean `ssi start`?"),
+        ("status", "did you mean `ssi ls`?"),
+        ("frobnicate", "`ssi -h` lists them"),
+    ],
+)
 def test_a_word_that_is_no_verb(word: str, hint: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([word]) == 2
     assert capsys.readouterr().err == f"ssi: there is no verb {word!r}\nssi: hint: {hint}\n"
@@ -79,8 +88,12 @@ def test_a_result_that_finds_no_room_is_an_error(tmp_path: Path) -> None:
     directories = dict.fromkeys(("HOME", "XDG_RUNTIME_DIR", "XDG_STATE_HOME"), str(tmp_path))
     with Path("/dev/full").open("w") as full:
         done = subprocess.run(
-            [sys.executable, "-P", "-m", "ssi", "ls"], check=False, stdout=full,
-            stderr=subprocess.PIPE, text=True, env={"PYTHONPATH": str(TOP / "src"), **directories},
-        )  # fmt: skip
+            [sys.executable, "-P", "-m", "ssi", "ls"],
+            check=False,
+            stdout=full,
+            stderr=subprocess.PIPE,
+            text=True,
+            env={"PYTHONPATH": str(TOP / "src"), **directories},
+        )
     said = "ssi: the result could not be written: No space left on device\n"
     assert (done.returncode, done.stderr) == (1, said)

@@ -16,8 +16,10 @@ HEADINGS = ("PID", "COMMAND")
 def test_a_table_shows_what_it_is_given(capsys: pytest.CaptureFixture[str]) -> None:
     print_table(HEADINGS, [(5, "[red]"), (99999, ":+1: " + "x" * 200)], numbers={"PID"}, cut=True)
     assert capsys.readouterr().out.splitlines() == [
-        "  PID  COMMAND", "    5  [red]", "99999  :+1: " + "x" * 200
-    ]  # fmt: skip
+        "  PID  COMMAND",
+        "    5  [red]",
+        "99999  :+1: " + "x" * 200,
+    ]
 
 
 def test_a_terminal_shows_what_it_has_room_for(

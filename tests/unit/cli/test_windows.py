@@ -93,8 +93,9 @@ def test_a_real_tmux_opens_a_window_that_ends_with_the_console(
     command = ["sh", "-c", f"echo $XDG_STATE_HOME >'{said}'; read line"]
     monkeypatch.setattr(windows, "console_argv", lambda *_: command)
     environment = {k: v for k, v in os.environ.items() if k not in {"TMUX", "XDG_STATE_HOME"}}
-    subprocess.run([*base, "-f/dev/null", "new-session", "-d", "sleep 60"], check=True,
-                   env=environment)  # fmt: skip
+    subprocess.run(
+        [*base, "-f/dev/null", "new-session", "-d", "sleep 60"], check=True, env=environment
+    )
     try:
         monkeypatch.setenv("TMUX", f"{socket},1,0")
         windows.open_windows(10001, [7], "tmux")

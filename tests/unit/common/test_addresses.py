@@ -15,9 +15,21 @@ def test_takes_what_can_be_the_clusters(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["", "x", "200", "192.168.50.1", "192.168.50.127", "192.168.50.253", "192.168.50.254",
-             "192.168.50.0200", "192.168.50.200 ", "192.168.51.200", "192.168.50.20\u0660"],
-)  # fmt: skip
+    "text",
+    [
+        "",
+        "x",
+        "200",
+        "192.168.50.1",
+        "192.168.50.127",
+        "192.168.50.253",
+        "192.168.50.254",
+        "192.168.50.0200",
+        "192.168.50.200 ",
+        "192.168.51.200",
+        "192.168.50.20\u0660",
+    ],
+)
 def test_refuses_addresses_that_others_have(text: str) -> None:
     with pytest.raises(UsageError) as caught:
         parse_cluster_address(text)

@@ -98,15 +98,18 @@ def test_the_text_alone_runs_in_a_node(tree: Path, tmp_path: Path) -> None:
     python = [sys.executable, "-IS", "-c", text]
     sent = subprocess.run(
         [*python, "send", "me", *(tree / "deep" / name for name in NAMES)],
-        check=True, capture_output=True,
-    )  # fmt: skip
+        check=True,
+        capture_output=True,
+    )
     assert sent.stderr == b""
     subprocess.run([*python, "receive-several", "me", tmp_path], input=sent.stdout, check=True)
     assert (tmp_path / NAMES[3]).read_bytes() == (tree / "deep" / NAMES[3]).read_bytes()
     failed = subprocess.run(
-        [*python, "receive", "me", tmp_path / "no" / "such"], input=sent.stdout,
-        check=False, capture_output=True,
-    )  # fmt: skip
+        [*python, "receive", "me", tmp_path / "no" / "such"],
+        input=sent.stdout,
+        check=False,
+        capture_output=True,
+    )
     assert (failed.returncode, failed.stderr.count(b"\n")) == (1, len(NAMES))
     assert b"No such file or directory" in failed.stderr
 
@@ -131,9 +134,11 @@ def test_no_room_is_said_and_leaves_the_old_file(tmp_path: Path) -> None:
     data, _ = send(tmp_path / "new", tmp_path / "small")
     done = subprocess.run(
         [sys.executable, "-IS", filecopy.__file__, "receive-several", "me", tmp_path / "into"],
-        input=data, check=False, capture_output=True,
+        input=data,
+        check=False,
+        capture_output=True,
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 19, 1 << 19)),
-    )  # fmt: skip
+    )
     assert done.returncode == 1
     assert b"into/new: File too large" in done.stderr
     assert (tmp_path / "into" / "new").read_text() == "old"
@@ -182,11 +187,14 @@ def test_a_link_in_the_stream_is_no_way_out(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("members", "recursive"),
-    [([(".profile", tarfile.REGTYPE, "")], True),
-     ([("notes", tarfile.REGTYPE, ""), (".profile", tarfile.REGTYPE, "")], True),
-     ([("notes", tarfile.SYMTYPE, "/etc/passwd")], True),
-     ([("notes", tarfile.DIRTYPE, "")], False), ([("notes/a", tarfile.REGTYPE, "")], False)],
-)  # fmt: skip
+    [
+        ([(".profile", tarfile.REGTYPE, "")], True),
+        ([("notes", tarfile.REGTYPE, ""), (".profile", tarfile.REGTYPE, "")], True),
+        ([("notes", tarfile.SYMTYPE, "/etc/passwd")], True),
+        ([("notes", tarfile.DIRTYPE, "")], False),
+        ([("notes/a", tarfile.REGTYPE, "")], False),
+    ],
+)
 def test_the_host_takes_only_what_it_has_asked_for(tmp_path, monkeypatch, members, recursive):
     def answer(_place, _node, _argv, manner):
         with contextlib.suppress(BrokenPipeError):

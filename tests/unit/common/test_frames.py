@@ -51,11 +51,20 @@ def body_of(*numbers: int, strings: bytes = b"a\0/\0") -> bytes:
 
 @pytest.mark.parametrize(
     "body",
-    [b"", b"\0" * 16, body_of(3, 1, 0, 0), body_of(0, 1, 0, 0), body_of(1, 0, 1, 0),
-     body_of(1, 2, 0, 0), body_of(1, 1, 1, 0), body_of(1, 1, 0, 0o1000),
-     body_of(1, 2**31, 2**31, 0), body_of(1, 1, 0, 0, strings=b"a\0/"),
-     body_of(1, 1, 0, 0, strings=b"a\0/\0\0")],
-)  # fmt: skip
+    [
+        b"",
+        b"\0" * 16,
+        body_of(3, 1, 0, 0),
+        body_of(0, 1, 0, 0),
+        body_of(1, 0, 1, 0),
+        body_of(1, 2, 0, 0),
+        body_of(1, 1, 1, 0),
+        body_of(1, 1, 0, 0o1000),
+        body_of(1, 2**31, 2**31, 0),
+        body_of(1, 1, 0, 0, strings=b"a\0/"),
+        body_of(1, 1, 0, 0, strings=b"a\0/\0\0"),
+    ],
+)
 def test_refuses(body: bytes) -> None:
     with pytest.raises(ProtocolError):
         frames.parse_call(body)

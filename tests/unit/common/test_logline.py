@@ -13,10 +13,13 @@ from hypothesis import strategies as st
 from ssi.common.logline import MAX_TEXT, LineFormatter, LogLine, parse_line, split_text
 
 lines = st.builds(
-    LogLine, time_us=st.integers(0, 4 * 10**15), node=st.integers(0, 127),
-    view=st.integers(0, 10**9), source=st.sampled_from(["ssid", "dlm_controld"]),
+    LogLine,
+    time_us=st.integers(0, 4 * 10**15),
+    node=st.integers(0, 127),
+    view=st.integers(0, 10**9),
+    source=st.sampled_from(["ssid", "dlm_controld"]),
     text=st.text().map(lambda text: split_text(text)[0]),
-)  # fmt: skip
+)
 
 
 @given(lines)
@@ -28,22 +31,25 @@ def test_a_line_survives_its_file(line: LogLine) -> None:
 
 def test_what_it_looks_like() -> None:
     line = LogLine(1_795_247_379_000_001, 3, 2, "corosync", "notice  [MAIN  ] ready")
-    assert str(line) == (
-        "2026-11-21T07:49:39.000001Z node3 view2 corosync: notice  [MAIN  ] ready"
-    )  # fmt: skip
+    assert str(line) == ("2026-11-21T07:49:39.000001Z node3 view2 corosync: notice  [MAIN  ] ready")
     assert str(LogLine(0, 0, 0, "supervisor", "")) == (
         "1970-01-01T00:00:00.000000Z host view0 supervisor: "
     )
 
 
-@pytest.mark.parametrize("text", [
-    "", "hello", "2026-11-21T07:49:39.000001Z node3 view2 corosync",
-    "2026-13-21T07:49:39.000001Z node3 view2 corosync: x",
-    "2026-11-21T07:49:39.000001Z node128 view2 corosync: x",
-    "2026-11-21T07:49:39.000001Z node3 view2 Corosync: x",
-    "2026-11-21 07:49:39.000001Z node3 view2 corosync: x",
-    "0000-11-21T07:49:39.000001Z node3 view2 corosync: x",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "hello",
+        "2026-11-21T07:49:39.000001Z node3 view2 corosync",
+        "2026-13-21T07:49:39.000001Z node3 view2 corosync: x",
+        "2026-11-21T07:49:39.000001Z node128 view2 corosync: x",
+        "2026-11-21T07:49:39.000001Z node3 view2 Corosync: x",
+        "2026-11-21 07:49:39.000001Z node3 view2 corosync: x",
+        "0000-11-21T07:49:39.000001Z node3 view2 corosync: x",
+    ],
+)
 def test_what_is_no_line(text: str) -> None:
     assert parse_line(text) is None
 

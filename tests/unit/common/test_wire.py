@@ -180,9 +180,18 @@ def test_a_record_survives(sample: Sample) -> None:
 
 @pytest.mark.parametrize(
     "wrong",
-    [{"count": "1"}, {"count": False}, {"name": ""}, {"name": "abcd"}, {"pair": [1]},
-     {"pair": ["eA==", 1]}, {"side": "up"}, {"colors": {"7": 2}}, {"colors": {"x": 1}}],
-)  # fmt: skip
+    [
+        {"count": "1"},
+        {"count": False},
+        {"name": ""},
+        {"name": "abcd"},
+        {"pair": [1]},
+        {"pair": ["eA==", 1]},
+        {"side": "up"},
+        {"colors": {"7": 2}},
+        {"colors": {"x": 1}},
+    ],
+)
 def test_a_record_refuses_a_wrong_field(wrong: dict[str, object]) -> None:
     with pytest.raises(ProtocolError, match="field"):
         wire.load(Sample, {"count": 1, **wrong})

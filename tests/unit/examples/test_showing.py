@@ -15,9 +15,13 @@ def run_example(play: str) -> subprocess.CompletedProcess[str]:
     """Run an example whose function `play` has this one line."""
     script = f"import os, signal, sys\nfrom showing import show\ndef play(showing):\n    {play}\n"
     return subprocess.run(
-        [sys.executable, "-c", f"{script}sys.exit(show(play))"], cwd=TOP / "examples",
-        capture_output=True, text=True, timeout=30, check=False,
-    )  # fmt: skip
+        [sys.executable, "-c", f"{script}sys.exit(show(play))"],
+        cwd=TOP / "examples",
+        capture_output=True,
+        text=True,
+        timeout=30,
+        check=False,
+    )
 
 
 @pytest.mark.parametrize(

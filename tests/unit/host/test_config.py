@@ -24,12 +24,14 @@ def _home(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_reads_the_keys_of_the_howto() -> None:
     config = parse_config(
         "# my cluster\n\nKERNEL=/k/linux\n  ROOT=~/images/root_fs  # the large one\n"
-        'INITRD="../my ramdisks/a.img"\n', PATH,
-    )  # fmt: skip
+        'INITRD="../my ramdisks/a.img"\n',
+        PATH,
+    )
     assert config == Config(
-        kernel=Path("/k/linux"), root=Path("/home/ann/images/root_fs"),
+        kernel=Path("/k/linux"),
+        root=Path("/home/ann/images/root_fs"),
         ramdisk=Path("/home/ann/.ssiuml/../my ramdisks/a.img"),
-    )  # fmt: skip
+    )
 
 
 def test_the_last_line_of_a_key_counts_and_an_empty_one_takes_it_back() -> None:
@@ -52,9 +54,14 @@ def test_sizes_take_units(size: str, mib: int) -> None:
 
 @pytest.mark.parametrize(
     ("line", "path"),
-    [("/a/b#1/linux", "/a/b#1/linux"), ("/a#b # it's new", "/a#b"), ("'/a #b' #c", "/a #b"),
-     ('"/a\\" #b"', '/a" #b'), ("/a\\ #b", "/a #b")],
-)  # fmt: skip
+    [
+        ("/a/b#1/linux", "/a/b#1/linux"),
+        ("/a#b # it's new", "/a#b"),
+        ("'/a #b' #c", "/a #b"),
+        ('"/a\\" #b"', '/a" #b'),
+        ("/a\\ #b", "/a #b"),
+    ],
+)
 def test_only_a_word_begins_a_comment(line: str, path: str) -> None:
     assert parse_config(f"KERNEL={line}", PATH).kernel == Path(path)
 
@@ -70,16 +77,32 @@ def test_obsolete_keys_are_told_and_ignored() -> None:
     config = parse_config("CIDEV=/x\nINITRD_MEMEXP=$HOME/y\n", PATH)
     assert config == Config(notes=config.notes)
     assert [note.split()[:2] for note in config.notes] == [
-        [f"{PATH}:1:", "CIDEV"], [f"{PATH}:2:", "INITRD_MEMEXP"],
-    ]  # fmt: skip
+        [f"{PATH}:1:", "CIDEV"],
+        [f"{PATH}:2:", "INITRD_MEMEXP"],
+    ]
 
 
 @pytest.mark.parametrize(
     "line",
-    ["COLOUR=red", "kernel=/k", "KERNEL", "KERNEL = /k", "KERNEL=/my kernel", "KERNEL='/k",
-     "export KERNEL=/k", "KERNEL=$HOME/k", "KERNEL=`which linux`", "KERNEL=$(touch /tmp/x)",
-     "KERNEL=~nobody-at-all/k", "MEMORY=400X", "MEMORY=1T", "MEMORY=95", "SWAP=-1", "TOKEN=5s"],
-)  # fmt: skip
+    [
+        "COLOUR=red",
+        "kernel=/k",
+        "KERNEL",
+        "KERNEL = /k",
+        "KERNEL=/my kernel",
+        "KERNEL='/k",
+        "export KERNEL=/k",
+        "KERNEL=$HOME/k",
+        "KERNEL=`which linux`",
+        "KERNEL=$(touch /tmp/x)",
+        "KERNEL=~nobody-at-all/k",
+        "MEMORY=400X",
+        "MEMORY=1T",
+        "MEMORY=95",
+        "SWAP=-1",
+        "TOKEN=5s",
+    ],
+)
 def test_refuses_and_names_the_line(line: str) -> None:
     with pytest.raises(UsageError, match=rf"^{PATH}:2: "):
         parse_config(f"# first\n{line}\n", PATH)

@@ -65,9 +65,14 @@ def test_long_socket_paths_are_reported(
 
 @pytest.mark.parametrize(
     ("need", "state"),
-    [(Need.RUN, State.MISSING), (Need.BUILD, State.MISSING), (Need.TEST, State.OPTIONAL),
-     (Need.EXTRA, State.OPTIONAL), (Need.OFFER, State.OPTIONAL)],
-)  # fmt: skip
+    [
+        (Need.RUN, State.MISSING),
+        (Need.BUILD, State.MISSING),
+        (Need.TEST, State.OPTIONAL),
+        (Need.EXTRA, State.OPTIONAL),
+        (Need.OFFER, State.OPTIONAL),
+    ],
+)
 @pytest.mark.parametrize("sign", ["no-such-program-anywhere", "/no/such/file*"])
 def test_a_missing_package_is_reported(need: Need, state: State, sign: str) -> None:
     check = doctor._check_package(Package("cowsay", sign, need, "to say moo"))

@@ -26,9 +26,11 @@ def file(tmp_path):
 def test_the_guides_file_as_editors_save_it(file, encoding):
     file.write_text(EXAMPLE, encoding=encoding, newline="\r\n")
     assert read_project(file).options == {
-        "nodes": "3", "memory": "400M", "publish": ["8080:80@cluster"],
+        "nodes": "3",
+        "memory": "400M",
+        "publish": ["8080:80@cluster"],
         "volume": [f"{file.parent}:/src:ro"],
-    }  # fmt: skip
+    }
 
 
 @pytest.mark.parametrize(
@@ -48,10 +50,21 @@ def test_only_what_shapes_the_root_changes_the_digest(file, name, text, is_same)
 
 @pytest.mark.parametrize(
     "text",
-    ["nodes =", "node = 3", "nodes = 0", "nodes = true", "[nodes]", 'memory = "much"', "data = 1",
-     'packages = "vim"', 'packages = ["-o"]', 'setup = "missing"', 'ports = ["x"]',
-     *(f'volumes = ["{one}"]' for one in (".:src", ".:/", ".:/a/../usr", ".:/dev/x", ".:/a:x"))],
-)  # fmt: skip
+    [
+        "nodes =",
+        "node = 3",
+        "nodes = 0",
+        "nodes = true",
+        "[nodes]",
+        'memory = "much"',
+        "data = 1",
+        'packages = "vim"',
+        'packages = ["-o"]',
+        'setup = "missing"',
+        'ports = ["x"]',
+        *(f'volumes = ["{one}"]' for one in (".:src", ".:/", ".:/a/../usr", ".:/dev/x", ".:/a:x")),
+    ],
+)
 def test_an_error_names_the_file(file, text):
     file.write_text(text)
     with pytest.raises(SsiError, match=r"ssi\.toml: "):

@@ -25,9 +25,12 @@ HOST, NODE = manual.list_pages(), node.list_pages(HEADER)
 def test_a_page_formats_and_its_references_exist(page: str) -> None:
     pages = HOST if page in HOST else NODE
     shown = subprocess.run(
-        ["groff", "-man", "-Tutf8", "-P-cbou", "-ww"], input=render_page(page, pages[page]),
-        capture_output=True, text=True, check=True,
-    )  # fmt: skip
+        ["groff", "-man", "-Tutf8", "-P-cbou", "-ww"],
+        input=render_page(page, pages[page]),
+        capture_output=True,
+        text=True,
+        check=True,
+    )
     assert not shown.stderr
     assert "SYNOPSIS" in shown.stdout
     assert " :: " not in shown.stdout

@@ -28,10 +28,15 @@ def process(pid: int, ppid: int, node: int, cpu: int, command: str) -> Process:
 )
 def test_processes_are_chosen(choice: Choice, rows: list[tuple[int, int]]) -> None:
     picture = Picture(NodeAccess(1))
-    picture.sample = Sample(processes=[
-        process(10, 1, 1, 0, "bash"), process(11, 10, 2, 0, "make"), process(12, 10, 1, 5, "vi"),
-        process(13, 11, 1, 90, "cc"), process(13, 11, 2, 90, "cc"),
-    ])  # fmt: skip
+    picture.sample = Sample(
+        processes=[
+            process(10, 1, 1, 0, "bash"),
+            process(11, 10, 2, 0, "make"),
+            process(12, 10, 1, 5, "vi"),
+            process(13, 11, 1, 90, "cc"),
+            process(13, 11, 2, 90, "cc"),
+        ]
+    )
     assert [(row.process.pid, row.depth) for row in list_processes(picture, choice)] == rows
 
 

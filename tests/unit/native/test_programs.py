@@ -88,9 +88,11 @@ class Programs:
         self.directory = top / "ssi"
         self.top = top
         flags = (
-            f'-DLOCAL_DIRECTORY="{self.directory}"', f"-DLOCAL_SERVER_UID={os.getuid()}",
-            f"-DLOCAL_PATIENCE_MS={PATIENCE_MS}", *native.WARNINGS,
-        )  # fmt: skip
+            f'-DLOCAL_DIRECTORY="{self.directory}"',
+            f"-DLOCAL_SERVER_UID={os.getuid()}",
+            f"-DLOCAL_PATIENCE_MS={PATIENCE_MS}",
+            *native.WARNINGS,
+        )
         files = compiled.compile_products(top, flags)
         self.command = files[compiled.COMMAND]
         self.library = files["usr/lib/libssi.so.1"]
@@ -340,28 +342,37 @@ class TransInfo(ctypes.Structure):
     """cluster_transinfo_t."""
 
     _fields_ = (
-        ("transid", ctypes.c_uint64), ("time_us", ctypes.c_int64), ("view", ctypes.c_uint64),
-        ("node", ctypes.c_uint32), ("was", ctypes.c_uint), ("now", ctypes.c_uint),
+        ("transid", ctypes.c_uint64),
+        ("time_us", ctypes.c_int64),
+        ("view", ctypes.c_uint64),
+        ("node", ctypes.c_uint32),
+        ("was", ctypes.c_uint),
+        ("now", ctypes.c_uint),
         ("cause", ctypes.c_char * 64),
-    )  # fmt: skip
+    )
 
 
 class NodeInfo(ctypes.Structure):
     """clusternode_info_t."""
 
     _fields_ = (
-        ("node", ctypes.c_uint32), ("state", ctypes.c_uint), ("member", ctypes.c_int),
-        ("address", ctypes.c_char * 48), ("last", TransInfo),
-    )  # fmt: skip
+        ("node", ctypes.c_uint32),
+        ("state", ctypes.c_uint),
+        ("member", ctypes.c_int),
+        ("address", ctypes.c_char * 48),
+        ("last", TransInfo),
+    )
 
 
 class SockAddr(ctypes.Structure):
     """sockaddr_in."""
 
     _fields_ = (
-        ("family", ctypes.c_uint16), ("port", ctypes.c_uint16), ("address", ctypes.c_ubyte * 4),
+        ("family", ctypes.c_uint16),
+        ("port", ctypes.c_uint16),
+        ("address", ctypes.c_ubyte * 4),
         ("zero", ctypes.c_ubyte * 8),
-    )  # fmt: skip
+    )
 
 
 UP, SHUTDOWN, DOWN = 3, 4, 8
@@ -400,15 +411,21 @@ def test_library_refuses_what_is_wrong(library: ctypes.CDLL) -> None:
         (lambda: library.clusternode_avail(128), errno.EINVAL),
         (lambda: library.clusternode_info(1, 0, ctypes.byref(info)), errno.EINVAL),
         (lambda: library.clusternode_info(1, 8, None), errno.EINVAL),
-        (lambda: library.cluster_membership(ctypes.byref(number), 2, (ctypes.c_uint32 * 2)()),
-         errno.ERANGE),
-        (lambda: library.cluster_membership(ctypes.byref(number), 0, (ctypes.c_uint32 * 2)()),
-         errno.EINVAL),
-        (lambda: library.cluster_detailedtransition(5, ctypes.byref(number), 8, None),
-         errno.EINVAL),
+        (
+            lambda: library.cluster_membership(ctypes.byref(number), 2, (ctypes.c_uint32 * 2)()),
+            errno.ERANGE,
+        ),
+        (
+            lambda: library.cluster_membership(ctypes.byref(number), 0, (ctypes.c_uint32 * 2)()),
+            errno.EINVAL,
+        ),
+        (
+            lambda: library.cluster_detailedtransition(5, ctypes.byref(number), 8, None),
+            errno.EINVAL,
+        ),
         (lambda: library.clusternode_setinfo(1, 2, 8, ctypes.byref(info)), errno.EINVAL),
         (lambda: library.clusternode_setinfo(1, 1, 8, ctypes.byref(info)), errno.EINVAL),
-    ]  # fmt: skip
+    ]
     for call, error in cases:
         assert call() == -1
         assert ctypes.get_errno() == error

@@ -18,10 +18,14 @@ def link(kind="", master="", mac=A, **data):
 
 
 LINKS = {
-    "lo": {"link_type": "loopback"}, "eth2": link(mac=B), "br0": link("bridge"),
-    "eth0": link(master="bond0", perm_hwaddr=A), "eth1": link(master="bond0", perm_hwaddr=B),
-    "bond0": link("bond", **BOND), "bond0.7": link("vlan", id=7) | {"link": "bond0"},
-}  # fmt: skip
+    "lo": {"link_type": "loopback"},
+    "eth2": link(mac=B),
+    "br0": link("bridge"),
+    "eth0": link(master="bond0", perm_hwaddr=A),
+    "eth1": link(master="bond0", perm_hwaddr=B),
+    "bond0": link("bond", **BOND),
+    "bond0.7": link("vlan", id=7) | {"link": "bond0"},
+}
 
 
 def test_a_card_and_a_vlan_on_a_bond():

@@ -25,9 +25,17 @@ def test_a_change_keeps_the_tables_other_lines(tmp_path):
 
 @pytest.mark.parametrize(
     "url",
-    ["", "ipmi://10.0.0.9", "ipmi://a:password@10.0.0.9", "ipmi://a@name", "ftp://a@10.0.0.9:21",
-     "redfish://a@10.0.0.9", "ipmi://a@10.0.0.9:x", "ipmi://a@["],
-)  # fmt: skip
+    [
+        "",
+        "ipmi://10.0.0.9",
+        "ipmi://a:password@10.0.0.9",
+        "ipmi://a@name",
+        "ftp://a@10.0.0.9:21",
+        "redfish://a@10.0.0.9",
+        "ipmi://a@10.0.0.9:x",
+        "ipmi://a@[",
+    ],
+)
 def test_a_wrong_bmc_is_refused(url):
     with pytest.raises(UsageError):
         parse_bmc(url)

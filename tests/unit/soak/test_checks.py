@@ -49,9 +49,12 @@ def test_a_failure_needs_a_fault_of_its_time_node_and_kind(failed, fault):
 
 def test_admitted_failures_refusals_and_slow_operations_pass():
     operations = [
-        at(110, outcome=FAILED), Operation("fifo", "1.1", 0, 500, FAILED), at(0, outcome=REFUSED),
-        Operation("append", "1.1", 0, 5000), at(300, outcome=FAILED, workload="append"),
-    ]  # fmt: skip
+        at(110, outcome=FAILED),
+        Operation("fifo", "1.1", 0, 500, FAILED),
+        at(0, outcome=REFUSED),
+        Operation("append", "1.1", 0, 5000),
+        at(300, outcome=FAILED, workload="append"),
+    ]
     assert not list(checks.check_outcomes(operations, [CRASH, Fault("stop", 1, 290)]))
 
 

@@ -41,11 +41,13 @@ def test_a_pid_that_repeats_after_a_boot_is_another_process():
 @pytest.mark.parametrize(
     ("fault", "count"),
     [
-        (Fault("ssid", 1, 70, 80), 0), (Fault("crash", 1, 70, 80), 0),
+        (Fault("ssid", 1, 70, 80), 0),
+        (Fault("crash", 1, 70, 80), 0),
         (Fault("ssid", 2, 70, 80), 1),
-        (Fault("porter", 1, 70, 80), 1), (Fault("ssid", 1, 50, 60), 1),
+        (Fault("porter", 1, 70, 80), 1),
+        (Fault("ssid", 1, 50, 60), 1),
     ],
-)  # fmt: skip
+)
 def test_a_new_daemon_needs_its_own_fault(fault, count):
     assert len(list(growth.check_restarts([sample(1), sample(2, pid=71)], [fault]))) == count
 

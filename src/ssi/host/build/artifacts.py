@@ -23,9 +23,11 @@ from ssi.host.packages import require_packages
 from ssi.host.paths import IS_PACKAGE, SHIPPED, cache_dir
 
 MADE = {
-    "kernel": ("kernel",), "ramdisk": ("ramdisk",), "root": ("userland", "root"),
+    "kernel": ("kernel",),
+    "ramdisk": ("ramdisk",),
+    "root": ("userland", "root"),
     "all": ("kernel", "userland", "root"),
-}  # fmt: skip
+}
 """The artifacts of each `ssi build` target. The userland is listed so that --force brings newer
 packages into a root."""
 
@@ -71,9 +73,11 @@ def _plan(options: BuildOptions, forced: Collection[str] = ()) -> dict[str, Arti
     base, userland = userland_artifact(BuildOptions()), userland_artifact(options)
     source = options.source or (None if options.default_source else recall_source(VIRTUAL))
     plan = {
-        "kernel": kernel_artifact(source), "userland": userland, "ramdisk": ramdisk_artifact(base),
+        "kernel": kernel_artifact(source),
+        "userland": userland,
+        "ramdisk": ramdisk_artifact(base),
         "software": software_artifact(options, tools_artifact(base)),
-    }  # fmt: skip
+    }
     for name, is_users in zip(OWN, (source, None, options.recipe), strict=True):
         if not (is_users and SHIPPED.exists()):
             plan[name] = prefer_shipped(plan[name], force=name in forced)

@@ -21,13 +21,30 @@ from ssi.host.paths import cache_dir
 from ssi.host.uml.process import group_members, reap_group
 
 PACKAGES = {
-    "ar": "binutils", "apt-cache": "apt", "apt-config": "apt", "apt-get": "apt", "bc": "bc",
-    "bison": "bison", "dpkg-deb": "dpkg", "flex": "flex", "gcc": "gcc", "ld": "binutils",
-    "make": "make", "mmdebstrap": "mmdebstrap", "newuidmap": "uidmap", "patch": "patch",
-    "perl": "perl", "setpriv": "util-linux", "strip": "binutils", "tar": "tar",
-    "unshare": "util-linux", "xz": "xz-utils", "dpkg-buildpackage": "dpkg-dev", "dh": "debhelper",
+    "ar": "binutils",
+    "apt-cache": "apt",
+    "apt-config": "apt",
+    "apt-get": "apt",
+    "bc": "bc",
+    "bison": "bison",
+    "dpkg-deb": "dpkg",
+    "flex": "flex",
+    "gcc": "gcc",
+    "ld": "binutils",
+    "make": "make",
+    "mmdebstrap": "mmdebstrap",
+    "newuidmap": "uidmap",
+    "patch": "patch",
+    "perl": "perl",
+    "setpriv": "util-linux",
+    "strip": "binutils",
+    "tar": "tar",
+    "unshare": "util-linux",
+    "xz": "xz-utils",
+    "dpkg-buildpackage": "dpkg-dev",
+    "dh": "debhelper",
     "depmod": "kmod",
-}  # fmt: skip
+}
 """Which Debian package brings a tool."""
 
 POLITE_S = 10.0
@@ -137,10 +154,16 @@ def run(command: Command, hear: Callable[[str], None] = lambda _: None) -> str:
     lines: list[str] = []
     with (command.log or Path(os.devnull)).open("w", errors="replace") as log:
         process = subprocess.Popen(
-            argv, cwd=command.cwd, env=environment,
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            text=True, errors="replace", start_new_session=True,
-        )  # fmt: skip
+            argv,
+            cwd=command.cwd,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            errors="replace",
+            start_new_session=True,
+        )
         assert process.stdout
         try:
             _note_start(process)

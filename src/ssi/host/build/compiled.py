@@ -16,15 +16,30 @@ COMMAND = "usr/lib/ssi/command"
 ONNODE = "usr/bin/onnode"
 
 COMMAND_NAMES = (
-    "usr/bin/cluster", "usr/bin/clustername", "usr/bin/clusternode_avail",
-    "usr/bin/clusternode_getstate", "usr/bin/clusternode_num", "usr/bin/clusternode_setstate",
-    "usr/bin/clusternode_shutdown", "usr/bin/clreg", "usr/bin/onall",
-    "usr/bin/where_pid", "usr/bin/fastnode", "usr/bin/migrate", "usr/bin/loadlevel",
+    "usr/bin/cluster",
+    "usr/bin/clustername",
+    "usr/bin/clusternode_avail",
+    "usr/bin/clusternode_getstate",
+    "usr/bin/clusternode_num",
+    "usr/bin/clusternode_setstate",
+    "usr/bin/clusternode_shutdown",
+    "usr/bin/clreg",
+    "usr/bin/onall",
+    "usr/bin/where_pid",
+    "usr/bin/fastnode",
+    "usr/bin/migrate",
+    "usr/bin/loadlevel",
     "usr/bin/loads",
-    "usr/sbin/halt", "usr/sbin/keepalive", "usr/sbin/poweroff", "usr/sbin/reboot",
-    "usr/sbin/runlevel", "usr/sbin/shutdown", "usr/sbin/spawndaemon", "usr/sbin/telinit",
+    "usr/sbin/halt",
+    "usr/sbin/keepalive",
+    "usr/sbin/poweroff",
+    "usr/sbin/reboot",
+    "usr/sbin/runlevel",
+    "usr/sbin/shutdown",
+    "usr/sbin/spawndaemon",
+    "usr/sbin/telinit",
     "usr/lib/ssi/servicenodes",
-)  # fmt: skip
+)
 
 PYTHON_PACKAGE = "usr/lib/python3/dist-packages/ssi"
 """The package's path in the directory that every version of Debian's Python searches."""
@@ -107,31 +122,37 @@ PRODUCTS = (
         f"{CRIU}.preload.so",
         _list_c(
             "criu/preload criu/libnet criu/places criu/priorities criu/unlinked criu/waits "
-            "criu/cuts "
-            + _TRACER
+            "criu/cuts " + _TRACER
         ),
         SHARED,
     ),
     # Every program below bash-ll loads this library, and each segment costs a mapping and a fault.
     Product(
-        "usr/lib/ssi/levelled.so", _list_c("lib/levelled lib/pools"),
+        "usr/lib/ssi/levelled.so",
+        _list_c("lib/levelled lib/pools"),
         (*SHARED, "-Wl,-z,noseparate-code"),
         is_portable=True,
     ),
     *OF_RAMDISK,
     # In /usr/lib, where every loader looks without having been told by ldconfig.
     Product(
-        "usr/lib/libssi.so.1", _list_c("libssi/libssi lib/local"),
-        (*SHARED, "-Wl,-soname,libssi.so.1",
-         "-Xlinker", f"--version-script={paths.NATIVE / 'libssi/libssi.map'}"),
+        "usr/lib/libssi.so.1",
+        _list_c("libssi/libssi lib/local"),
+        (
+            *SHARED,
+            "-Wl,-soname,libssi.so.1",
+            "-Xlinker",
+            f"--version-script={paths.NATIVE / 'libssi/libssi.map'}",
+        ),
         is_portable=True,
     ),
     # Static as well: linked with -lssi, as a user would, dbdemo would need this host's C library.
     Product(
-        "root/dbdemo/dbdemo", _list_c("dbdemo/dbdemo libssi/libssi lib/local"),
+        "root/dbdemo/dbdemo",
+        _list_c("dbdemo/dbdemo libssi/libssi lib/local"),
         ("-static", f"-I{paths.NATIVE / 'libssi'}"),
     ),
-)  # fmt: skip
+)
 
 SOURCES = {"usr/include/ssi.h": "libssi/ssi.h", "root/dbdemo/dbdemo.c": "dbdemo/dbdemo.c"}
 """Files that are copied into the root unchanged."""
@@ -170,9 +191,16 @@ LINKS = {
 }
 
 DIRECTORIES = (
-    "usr/include/sys", "usr/lib/python3", "usr/lib/python3/dist-packages", "root/dbdemo",
-    CRIU_WITHOUT, "usr/share/man", "usr/share/man/man1", "usr/share/man/man3", "usr/share/man/man5",
-)  # fmt: skip
+    "usr/include/sys",
+    "usr/lib/python3",
+    "usr/lib/python3/dist-packages",
+    "root/dbdemo",
+    CRIU_WITHOUT,
+    "usr/share/man",
+    "usr/share/man/man1",
+    "usr/share/man/man3",
+    "usr/share/man/man5",
+)
 """Directories that may be missing in a root without a compiler or third-party Python modules."""
 
 

@@ -63,9 +63,7 @@ def render_entry(entry: Entry, inode: int) -> bytes:
     if len(data) > MAX_SIZE:
         raise BuildError(f"{entry.path} is too large for a ramdisk")
     links = 2 if stat.S_ISDIR(entry.mode) else 1
-    fields = (
-        inode, entry.mode, 0, 0, links, 0, len(data), 0, 0, *entry.device, len(name), 0,
-    )  # fmt: skip
+    fields = (inode, entry.mode, 0, 0, links, 0, len(data), 0, 0, *entry.device, len(name), 0)
     header = MAGIC + b"".join(b"%08X" % field for field in fields)
     return header + name + _pad(len(header) + len(name)) + data + _pad(len(data))
 

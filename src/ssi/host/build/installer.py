@@ -49,22 +49,31 @@ class Installation(Value):
 def installer_argv(spec: Installation, directory: Path) -> list[str]:
     """Return the command that runs the installer, with its sockets in `directory`."""
     making = [
-        f"ubd2r={spec.userland}", "ssi.table=ssi:root", f"ssi.journals={JOURNALS}",
+        f"ubd2r={spec.userland}",
+        "ssi.table=ssi:root",
+        f"ssi.journals={JOURNALS}",
         f"ssi.journal_mib={JOURNAL_MIB}",
-    ]  # fmt: skip
+    ]
     return [
         os.fspath(spec.kernel),
         "mem=512M",
-        "umid=install", f"uml_dir={directory}",
-        f"initrd={spec.ramdisk}", "rdinit=/sbin/install-root",
+        "umid=install",
+        f"uml_dir={directory}",
+        f"initrd={spec.ramdisk}",
+        "rdinit=/sbin/install-root",
         f"ubd0={spec.disk}",
         # r: tars are disks that are only read.
         f"ubd1r={spec.software}",
-        "con=null", "con0=null,fd:1", "ssl=null",
+        "con=null",
+        "con0=null,fd:1",
+        "ssl=null",
         f"mconsole=notify:{directory}/notify",
-        "seccomp=on", "panic=-1", "noreboot", "quiet",
+        "seccomp=on",
+        "panic=-1",
+        "noreboot",
+        "quiet",
         *(making if spec.userland else ()),
-    ]  # fmt: skip
+    ]
 
 
 class Outcome:
@@ -95,10 +104,12 @@ async def _run(spec: Installation, directory: Path, log: Path, outcome: Outcome)
     notify.on_notification = outcome.take
     with contextlib.closing(notify), log.open("wb") as file, Links(directory / "file") as links:
         spec = Installation(
-            spec.kernel, links.name(spec.ramdisk, "ramdisk"), links.name(spec.disk, "disk"),
+            spec.kernel,
+            links.name(spec.ramdisk, "ramdisk"),
+            links.name(spec.disk, "disk"),
             links.name(spec.software, "software"),
             links.name(spec.userland, "userland") if spec.userland else None,
-        )  # fmt: skip
+        )
         process = await UmlProcess.start(installer_argv(spec, directory), pass_fds=(), log=file)
         try:
             async with asyncio.timeout(deadline_s):

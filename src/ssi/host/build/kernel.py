@@ -47,16 +47,22 @@ def make_command(tree: Path, *words: str, arch: str = "um", debug: str = "") -> 
     """Return the command that makes a target of the kernel's tree."""
     jobs = f"-j{len(os.sched_getaffinity(0))}"
     return Command(
-        ["make", f"ARCH={arch}", jobs, f"CC={tree / HEADERS_IN_TREE}/cc", *words], cwd=tree,
+        ["make", f"ARCH={arch}", jobs, f"CC={tree / HEADERS_IN_TREE}/cc", *words],
+        cwd=tree,
         env={
-            "KBUILD_BUILD_TIMESTAMP": TIMESTAMP, "KBUILD_BUILD_USER": "ssi",
-            "KBUILD_BUILD_HOST": "ssi", "KBUILD_BUILD_VERSION": "1", "LOCALVERSION": "",
+            "KBUILD_BUILD_TIMESTAMP": TIMESTAMP,
+            "KBUILD_BUILD_USER": "ssi",
+            "KBUILD_BUILD_HOST": "ssi",
+            "KBUILD_BUILD_VERSION": "1",
+            "LOCALVERSION": "",
             # Options for the kernel's build come from here alone. Our cc looks for -pipe.
-            "MAKEFLAGS": "", "KCFLAGS": f"{debug} -pipe", "CROSS_COMPILE": "",
+            "MAKEFLAGS": "",
+            "KCFLAGS": f"{debug} -pipe",
+            "CROSS_COMPILE": "",
             "KBUILD_OUTPUT": "",
         },
         log=tree / f"ssi-{words[-1]}.log",
-    )  # fmt: skip
+    )
 
 
 def _drop_precompiled(tree: Path) -> None:

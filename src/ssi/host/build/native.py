@@ -14,15 +14,24 @@ from ssi.common.errors import BuildError
 from ssi.host import paths
 from ssi.host.build.digest import digest_file, digest_text
 
-FLAGS = (
-    "-std=gnu11", "-O2", "-pipe", "-fstack-protector-strong", "-D_FORTIFY_SOURCE=2",
-)  # fmt: skip
+FLAGS = ("-std=gnu11", "-O2", "-pipe", "-fstack-protector-strong", "-D_FORTIFY_SOURCE=2")
 
 WARNINGS = (
-    "-Wall", "-Wextra", "-Wconversion", "-Wshadow", "-Wstrict-prototypes", "-Wmissing-prototypes",
-    "-Wvla", "-Wformat=2", "-Wundef", "-Wpointer-arith", "-Wcast-qual", "-Wnull-dereference",
-    "-Wimplicit-fallthrough", "-Werror",
-)  # fmt: skip
+    "-Wall",
+    "-Wextra",
+    "-Wconversion",
+    "-Wshadow",
+    "-Wstrict-prototypes",
+    "-Wmissing-prototypes",
+    "-Wvla",
+    "-Wformat=2",
+    "-Wundef",
+    "-Wpointer-arith",
+    "-Wcast-qual",
+    "-Wnull-dereference",
+    "-Wimplicit-fallthrough",
+    "-Werror",
+)
 """The tests compile with these. A user's compiler is newer than ours: its new warnings may not
 keep a cluster from starting, so they are no part of FLAGS."""
 

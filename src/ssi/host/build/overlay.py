@@ -62,9 +62,11 @@ def _directories(names: Iterable[str]) -> list[str]:
     """Return the directories of ours that no package makes, parents first."""
     ours = {
         os.fspath(parent)
-        for name in names if name.startswith(f"{OURS}/")
-        for parent in Path(name).parents if len(parent.parts) >= len(Path(OURS).parts)
-    }  # fmt: skip
+        for name in names
+        if name.startswith(f"{OURS}/")
+        for parent in Path(name).parents
+        if len(parent.parts) >= len(Path(OURS).parts)
+    }
     return sorted({*ours, *compiled.DIRECTORIES})
 
 

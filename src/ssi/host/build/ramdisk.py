@@ -205,10 +205,13 @@ class RamdiskBuilder:
     def _add_bytecode(self, source: Path, shown: str, target: str) -> None:
         with tempfile.NamedTemporaryFile() as file:
             py_compile.compile(
-                os.fspath(source), file.name, shown, doraise=True,
+                os.fspath(source),
+                file.name,
+                shown,
+                doraise=True,
                 # Nothing changes in a ramdisk, so no time and no source is looked at.
                 invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH,
-            )  # fmt: skip
+            )
             self._add(cpio.make_file(target, partial(bytes, Path(file.name).read_bytes())))
 
     def _add_libraries(self) -> None:

@@ -67,9 +67,12 @@ def describe_origin(origin: Path) -> str:
 
 
 def root_artifact(
-    options: BuildOptions, kernel: Artifact, ramdisk: Artifact, software: Artifact,
+    options: BuildOptions,
+    kernel: Artifact,
+    ramdisk: Artifact,
+    software: Artifact,
     userland: Artifact,
-) -> Artifact:  # fmt: skip
+) -> Artifact:
     """Return the root's artifact for `options`; an imported root does not need `userland`."""
     own = Path(__file__).parent
     inputs = {name: digest_file(own / name) for name in OWN} | {"size": str(options.size_mib)}

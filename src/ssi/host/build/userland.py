@@ -92,11 +92,13 @@ def mmdebstrap_argv(
 ) -> list[str]:
     """Return the command that makes the userland `target`; the lines of sources follow."""
     options = [
-        f"--mode={mode}", "--variant=minbase", "--format=tar",
+        f"--mode={mode}",
+        "--variant=minbase",
+        "--format=tar",
         f"--include={','.join(packages)}",
         # Recommended packages would bring documentation and daemons.
-        "--aptopt=Apt::Install-Recommends \"false\"",
-    ]  # fmt: skip
+        '--aptopt=Apt::Install-Recommends "false"',
+    ]
     options += [f"--aptopt={line}" for line in settings]
     options += [f"--dpkgopt=path-exclude={pattern}" for pattern in recipe.leave_out]
     options += [f"--dpkgopt=path-include={pattern}" for pattern in recipe.keep]
@@ -106,10 +108,15 @@ def mmdebstrap_argv(
 
 
 PHASES = (
-    "downloading packages", "extracting archives", "installing essential",
-    "installing remaining", "running --customize-hook", "cleaning package lists",
-    "creating tarball", "success in",
-)  # fmt: skip
+    "downloading packages",
+    "extracting archives",
+    "installing essential",
+    "installing remaining",
+    "running --customize-hook",
+    "cleaning package lists",
+    "creating tarball",
+    "success in",
+)
 """Fragments of mmdebstrap's progress messages."""
 
 

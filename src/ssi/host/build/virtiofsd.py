@@ -17,9 +17,11 @@ from ssi.host.paths import SHIPPED
 ARCHIVE = SHIPPED / "virtiofsd.tar"
 LOADER = "ld-linux-x86-64.so.2"
 LIBRARIES = {
-    "libc6": f"{LOADER} libc.so.6 libm.so.6", "libcap-ng0": "libcap-ng.so.0",
-    "libgcc-s1": "libgcc_s.so.1", "libseccomp2": "libseccomp.so.2",
-}  # fmt: skip
+    "libc6": f"{LOADER} libc.so.6 libm.so.6",
+    "libcap-ng0": "libcap-ng.so.0",
+    "libgcc-s1": "libgcc_s.so.1",
+    "libseccomp2": "libseccomp.so.2",
+}
 
 
 def _download(work: Path, files: Path, report: Report) -> None:

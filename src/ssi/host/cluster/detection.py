@@ -30,9 +30,13 @@ class Detection:
     """Carries out the decisions of `Suspects`. No ssid needs to run for a death's leave."""
 
     def __init__(
-        self, suspects: Suspects, members: Mapping[int, Member], switch: Switch, crash: Crash,
+        self,
+        suspects: Suspects,
+        members: Mapping[int, Member],
+        switch: Switch,
+        crash: Crash,
         group: asyncio.TaskGroup,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._suspects = suspects
         self._members = members
         self._switch = switch
@@ -57,8 +61,13 @@ class Detection:
         gone = self._died - self._members.keys()
         for decision in self._suspects.report(witness.number, heard, silent, witness.read_clock()):
             if decision.why:
-                logger.info("node%d misses node %s: killing node%d, as %s", witness.number,
-                            fold_nodes(missed), decision.node, decision.why)  # fmt: skip
+                logger.info(
+                    "node%d misses node %s: killing node%d, as %s",
+                    witness.number,
+                    fold_nodes(missed),
+                    decision.node,
+                    decision.why,
+                )
                 self._group.create_task(self._crash([decision.node], decision.why))
             else:
                 gone.add(decision.node)

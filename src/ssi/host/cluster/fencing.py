@@ -34,9 +34,14 @@ class Fencing:
     """Serves the fence lines of all nodes."""
 
     def __init__(
-        self, arbiter: Arbiter, changes: Changes, crash: Crash, give_orders: Callable[[], None],
-        token_ms: int, pausing: Pausing,
-    ) -> None:  # fmt: skip
+        self,
+        arbiter: Arbiter,
+        changes: Changes,
+        crash: Crash,
+        give_orders: Callable[[], None],
+        token_ms: int,
+        pausing: Pausing,
+    ) -> None:
         self._arbiter = arbiter
         self._changes = changes
         self._pausing = pausing

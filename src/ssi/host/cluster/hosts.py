@@ -176,9 +176,12 @@ class Hosts:
                 extra=(*self._list_parameters(node), *devices.values()),
             )
             async with run_node(
-                spec, network=await self._switch.attach(node), held=self._root,
-                console_log=place.console_log(node), uml_log=place.uml_log(node),
-            ) as virtual:  # fmt: skip
+                spec,
+                network=await self._switch.attach(node),
+                held=self._root,
+                console_log=place.console_log(node),
+                uml_log=place.uml_log(node),
+            ) as virtual:
                 with place.groups.open("a") as groups:
                     groups.write(f"{virtual.process.group}\n")
                 with self._cpus.binding(node, virtual.process.group, *devices):
@@ -203,9 +206,16 @@ class Hosts:
             raise SsiError(f"node{node} cannot be started: its host {host.name} was lost")
         kernel, ramdisk = self._images[host.name]
         order = Boot(
-            node, kernel, ramdisk, cluster.memory_mib, cluster.swap_mib, umid, cluster.guarded,
-            cluster.cpus, tuple(self._list_parameters(node)),
-        )  # fmt: skip
+            node,
+            kernel,
+            ramdisk,
+            cluster.memory_mib,
+            cluster.swap_mib,
+            umid,
+            cluster.guarded,
+            cluster.cpus,
+            tuple(self._list_parameters(node)),
+        )
         await self._switch.route(node, host.trunk)
         async with host.run_node(order, place.console_log(node), place.uml_log(node)) as virtual:
             yield virtual

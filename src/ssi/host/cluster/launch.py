@@ -134,10 +134,13 @@ def _renew_software(place: ClusterPlace, spec: ClusterSpec, software: Path) -> N
 
 def _write_spec(place: ClusterPlace, request: StartRequest, source: str, software: str) -> None:
     spec = dataclasses.replace(
-        request.spec, kernel=request.spec.kernel.resolve(), ramdisk=request.spec.ramdisk.resolve(),
-        id=place.id, root_source=source,
+        request.spec,
+        kernel=request.spec.kernel.resolve(),
+        ramdisk=request.spec.ramdisk.resolve(),
+        id=place.id,
+        root_source=source,
         software=describe_image(request.software) if request.software else software,
-    )  # fmt: skip
+    )
     partial = place.spec.with_suffix(".partial")
     with explain_full_disk(place.spec):
         partial.write_text(spec.to_json())
@@ -152,12 +155,24 @@ def _run_supervisor(place: ClusterPlace, lock: int, root: int) -> subprocess.Pop
     with os.fdopen(read_end, "rb") as ready, place.supervisor_log.open("ab") as log:
         try:
             process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "ssi.host.cluster.guard",
-                 str(place.id), str(lock), str(write_end), str(root)],
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                pass_fds=(lock, write_end, root), start_new_session=True, cwd="/",
+                [
+                    sys.executable,
+                    "-P",
+                    "-m",
+                    "ssi.host.cluster.guard",
+                    str(place.id),
+                    str(lock),
+                    str(write_end),
+                    str(root),
+                ],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                pass_fds=(lock, write_end, root),
+                start_new_session=True,
+                cwd="/",
                 env={**os.environ, "PYTHONPATH": str(TOP / "src")},
-            )  # fmt: skip
+            )
         finally:
             os.close(write_end)
         try:

@@ -49,9 +49,14 @@ async def _run_kernel(argv: Sequence[str], fds: Sequence[int], log: IO[bytes]) -
 
 
 def _run_script(
-    place: ClusterPlace, lock: int, script: str, *, output: int = 1,
-    more: Mapping[str, Path] | None = None, dry: bool = False,
-) -> int:  # fmt: skip
+    place: ClusterPlace,
+    lock: int,
+    script: str,
+    *,
+    output: int = 1,
+    more: Mapping[str, Path] | None = None,
+    dry: bool = False,
+) -> int:
     """Run a script beside the root and `more` disks; return its status. `dry`: keep no write."""
     kernel, ramdisk = _find_images(place)
     log = place.logs / "maintenance.log"
@@ -66,15 +71,24 @@ def _run_script(
         overlay = {"ubd0": f"{links}/writes,"} if dry else {}
         said, errors = (stack.enter_context(tempfile.TemporaryFile(dir=place.state)) for _ in "12")
         argv = [
-            os.fspath(kernel), f"mem={512 + (place.root.stat().st_size >> 31)}M", "umid=alone",
-            f"uml_dir={links}", "rdinit=/sbin/maintain-root",
+            os.fspath(kernel),
+            f"mem={512 + (place.root.stat().st_size >> 31)}M",
+            "umid=alone",
+            f"uml_dir={links}",
+            "rdinit=/sbin/maintain-root",
             *(f"{name}={overlay.get(name, '')}{links / name}" for name in files),
-            "con=null", "con0=null,fd:1", "ssl=null",
-            f"ssl0=null,fd:{said.fileno()}", f"ssl1=null,fd:{errors.fileno()}",
+            "con=null",
+            "con0=null,fd:1",
+            "ssl=null",
+            f"ssl0=null,fd:{said.fileno()}",
+            f"ssl1=null,fd:{errors.fileno()}",
             # The root's own programs may run, and the cluster may be a guarded one.
             "seccomp=off" if (spec := place.read_spec()) and spec.guarded else "seccomp=on",
-            "panic=-1", "noreboot", "quiet", DELAY_LOOP,
-        ]  # fmt: skip
+            "panic=-1",
+            "noreboot",
+            "quiet",
+            DELAY_LOOP,
+        ]
         with log.open("wb") as file:
             asyncio.run(_run_kernel(argv, (lock, said.fileno(), errors.fileno()), file))
         for source, fd in (said, output), (errors, 2):

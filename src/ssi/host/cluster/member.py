@@ -94,11 +94,17 @@ class Member:
         """Return the node's state for `ssi ls -v` and --json."""
         membership = self.membership
         return {
-            "node": self.number, "state": self.phase, "ring": list(self.ring),
-            "quorate": self.quorate, "view": membership.view, "members": list(membership.members),
-            "init_node": membership.init or None, "trouble": self.explain_trouble(),
-            "pid": self.virtual.process.group, "host": self.host,
-        }  # fmt: skip
+            "node": self.number,
+            "state": self.phase,
+            "ring": list(self.ring),
+            "quorate": self.quorate,
+            "view": membership.view,
+            "members": list(membership.members),
+            "init_node": membership.init or None,
+            "trouble": self.explain_trouble(),
+            "pid": self.virtual.process.group,
+            "host": self.host,
+        }
 
 
 def explain_panic(text: str) -> str:

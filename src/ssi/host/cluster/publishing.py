@@ -101,8 +101,10 @@ class Publishing:
         for other in self.ports:
             # The switch routes an answer by its source port.
             if (target, port.protocol, port.inner_port) == (
-                self._find_target(other), other.protocol, other.inner_port
-            ):  # fmt: skip
+                self._find_target(other),
+                other.protocol,
+                other.inner_port,
+            ):
                 raise SsiError(
                     f"port {port.inner_port} of the cluster's address is published as {other}",
                     hint=LIST,
@@ -179,8 +181,11 @@ class Publishing:
                 logger.warning("%s: passt has ended, and is started again", name)
             except (OSError, SsiError) as error:
                 if not ready.done():
-                    ready.set_exception(SsiError(f"passt cannot be started: {error}")
-                                        if isinstance(error, OSError) else error)  # fmt: skip
+                    ready.set_exception(
+                        SsiError(f"passt cannot be started: {error}")
+                        if isinstance(error, OSError)
+                        else error
+                    )
                     return
                 logger.warning("%s: %s; trying again", name, error)
             await asyncio.sleep(AGAIN_S)

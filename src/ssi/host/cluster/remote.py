@@ -199,8 +199,10 @@ class _Session:
         if self._manner.terminal:
             size = os.get_terminal_size(0)
             how["terminal"] = {
-                "rows": size.lines, "columns": size.columns, "name": os.environ.get("TERM", "dumb"),
-            }  # fmt: skip
+                "rows": size.lines,
+                "columns": size.columns,
+                "name": os.environ.get("TERM", "dumb"),
+            }
         with self._signals():
             self._send(packets.encode_run(argv, how))
             if not self._manner.input:

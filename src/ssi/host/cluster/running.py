@@ -72,9 +72,13 @@ class Running:
 
 @contextlib.asynccontextmanager
 async def running(
-    place: ClusterPlace, node: int, argv: Sequence[str], *, terminal: Message | None = None,
+    place: ClusterPlace,
+    node: int,
+    argv: Sequence[str],
+    *,
+    terminal: Message | None = None,
     notice: Notice | None = None,
-) -> AsyncIterator[Running]:  # fmt: skip
+) -> AsyncIterator[Running]:
     """Run `argv` on `node`; the command gets SIGHUP when the block ends.
 
     Only a command with a `terminal` (rows, columns, name) has input.

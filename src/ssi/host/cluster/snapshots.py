@@ -134,9 +134,11 @@ def restore(place: ClusterPlace, name: str) -> None:
         _copy_disks(source, new)
         then = ClusterSpec.from_json((source / place.spec.name).read_text())
         spec = dataclasses.replace(
-            place.read_spec() or then, root_source=then.root_source, software=then.software,
+            place.read_spec() or then,
+            root_source=then.root_source,
+            software=then.software,
             preparation=then.preparation,
-        )  # fmt: skip
+        )
         (new / place.spec.name).write_text(spec.to_json())
         _sync(new)
         if listens(place):

@@ -167,10 +167,15 @@ class Starting:
             return NodeLost(f"node{node} died while it booted: {reason}", hint=logs)
         if member.trouble:
             return SsiError(f"node{node}: {member.trouble}", hint=logs)
-        waits = "" if member.phase != "ring" else (
-            f": the node sees {fold_nodes(member.ring)} and waits for a node that has the root"
-        )  # fmt: skip
+        waits = (
+            ""
+            if member.phase != "ring"
+            else (
+                f": the node sees {fold_nodes(member.ring)} and waits for a node that has the root"
+            )
+        )
         return TimedOut(
             f"node{node} was not up after {self._timeout_s:.0f} s, but in phase "
-            f"{member.phase!r}{waits}", hint=logs,
-        )  # fmt: skip
+            f"{member.phase!r}{waits}",
+            hint=logs,
+        )

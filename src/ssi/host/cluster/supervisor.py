@@ -197,8 +197,9 @@ class Supervisor:
             blind = fold_nodes(self._arbiter.not_noticed(node))
             raise TimedOut(
                 f"node{node} cannot start: node {blind} did not notice in {timeout_s:.0f} s that "
-                "it had died", hint="do these nodes hang? `ssi ls -v` shows their rings",
-            )  # fmt: skip
+                "it had died",
+                hint="do these nodes hang? `ssi ls -v` shows their rings",
+            )
 
     async def boot(self, node: int, timeout_s: float) -> Member:
         """Start the kernel of `node`; return when it runs."""
@@ -237,9 +238,11 @@ class Supervisor:
                     console = virtual.console.past.decode(errors="replace")
                     self._group.create_task(log_backtrace(node, console, self.hosts.kernel.find()))
         except (OSError, SsiError) as error:
-            problem = error if isinstance(error, SsiError) else SsiError(
-                f"node{node} cannot be started: {error}"
-            )  # fmt: skip
+            problem = (
+                error
+                if isinstance(error, SsiError)
+                else SsiError(f"node{node} cannot be started: {error}")
+            )
             if running.done():
                 logger.exception("node%d", node)
             else:

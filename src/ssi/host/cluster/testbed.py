@@ -101,9 +101,10 @@ class TestBed:
     async def _obey(self, request: Fault) -> None:
         members, old = self._supervisor.members, self.injected
         given = [
-            (block, words, member) for block, words, member in self._given
+            (block, words, member)
+            for block, words, member in self._given
             if (not block or block != request.block) and members.get(find_node(words)) is member
-        ]  # fmt: skip
+        ]
         earlier = [["heal"], *(words for _, words, _ in given)] if request.block else []
         await self._inject(
             old, functools.reduce(Injected.after, [*earlier, *request.commands], old)

@@ -158,18 +158,31 @@ class Agent:
             swap = stack.enter_context(tempfile.TemporaryFile(dir=store.directory()))  # noqa: SIM115
             swap.truncate(order.swap_mib << 20)
             spec = NodeSpec(
-                node=order.node, kernel=store.directory() / order.kernel,
+                node=order.node,
+                kernel=store.directory() / order.kernel,
                 ramdisk=store.directory() / order.ramdisk,
-                root=None, swap=Path(f"/proc/self/fd/{swap.fileno()}"),
-                memory_mib=order.memory_mib, umid=order.umid, uml_dir=self._directory,
-                guarded=order.guarded, cpus=order.cpus, turns=self._cpus.turns, extra=order.extra,
+                root=None,
+                swap=Path(f"/proc/self/fd/{swap.fileno()}"),
+                memory_mib=order.memory_mib,
+                umid=order.umid,
+                uml_dir=self._directory,
+                guarded=order.guarded,
+                cpus=order.cpus,
+                turns=self._cpus.turns,
+                extra=order.extra,
                 pauses=self._pauses.file,
-            )  # fmt: skip
+            )
             network = await self._switch.attach(order.node)
             stack.push_async_callback(self._switch.detach, order.node)
-            node = self._nodes[order.node] = await stack.enter_async_context(run_node(
-                spec, network=network, held=swap.fileno(), console_log=Path(os.devnull), uml_log=log
-            ))  # fmt: skip
+            node = self._nodes[order.node] = await stack.enter_async_context(
+                run_node(
+                    spec,
+                    network=network,
+                    held=swap.fileno(),
+                    console_log=Path(os.devnull),
+                    uml_log=log,
+                )
+            )
             stack.enter_context(self._cpus.binding(order.node, node.process.group))
             self._group.create_task(self._live(node, stack.pop_all(), log))
         return {"group": node.process.group}

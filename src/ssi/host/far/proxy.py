@@ -41,9 +41,14 @@ class Proxy:
         """Make `node`, whose console and lines `stack` closes."""
         console = stack.enter_context(contextlib.closing(Console(console_log, self._type)))
         self.node = VirtualNode(
-            self._number, self, self._read_activity, console, await self._open_line(stack, "line"),
-            await self._open_line(stack, "fence"), await self._open_line(stack, "streams"),
-        )  # fmt: skip
+            self._number,
+            self,
+            self._read_activity,
+            console,
+            await self._open_line(stack, "line"),
+            await self._open_line(stack, "fence"),
+            await self._open_line(stack, "streams"),
+        )
 
     async def _open_line(self, stack: contextlib.ExitStack, channel: Channel) -> Line:
         ours, theirs = [await wrap_socket(stack, end) for end in socket.socketpair()]

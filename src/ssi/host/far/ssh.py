@@ -29,15 +29,30 @@ LISTENING = b"\0ssi\0"
 """The loader's first word. Before it, a shell of the user's .bashrc may be reading commands."""
 
 OPTIONS = (
-    "-T", "-x", "-a", "-oBatchMode=yes", "-oConnectTimeout=20", "-oServerAliveInterval=10",
+    "-T",
+    "-x",
+    "-a",
+    "-oBatchMode=yes",
+    "-oConnectTimeout=20",
+    "-oServerAliveInterval=10",
     # The user's settings for a login shell would disturb a session that carries frames.
-    "-oClearAllForwardings=yes", "-oRemoteCommand=none", "-oControlMaster=no", "-oCompression=no",
-)  # fmt: skip
+    "-oClearAllForwardings=yes",
+    "-oRemoteCommand=none",
+    "-oControlMaster=no",
+    "-oCompression=no",
+)
 
 SOURCES = (
-    "*.py", "common/*.py", "host/*.py", "host/far/*.py", "host/net/*.py", "host/uml/*.py",
-    "host/build/__init__.py", "host/build/digest.py", "host/build/native.py",
-)  # fmt: skip
+    "*.py",
+    "common/*.py",
+    "host/*.py",
+    "host/far/*.py",
+    "host/net/*.py",
+    "host/uml/*.py",
+    "host/build/__init__.py",
+    "host/build/digest.py",
+    "host/build/native.py",
+)
 
 # One line without an exclamation mark, for any login shell and any Python.
 # An old python3 gives way to a newer python3.N. The ctypes call is that of ssi.host.syscalls.
@@ -91,10 +106,16 @@ async def log_in(host: str, *arguments: str) -> AsyncIterator[Session]:
     with ours, theirs, tempfile.TemporaryFile() as errors:
         try:
             process = await asyncio.create_subprocess_exec(
-                "ssh", *OPTIONS, "--", host, command,
-                stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=errors,
+                "ssh",
+                *OPTIONS,
+                "--",
+                host,
+                command,
+                stdin=theirs.fileno(),
+                stdout=theirs.fileno(),
+                stderr=errors,
                 start_new_session=True,
-            )  # fmt: skip
+            )
         except FileNotFoundError as error:
             raise SsiError("ssh is not installed", hint="apt-get install openssh-client") from error
         theirs.close()

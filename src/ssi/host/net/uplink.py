@@ -65,19 +65,36 @@ def passt_argv(passt: str, uplink: Uplink, fd: int, ports: Sequence[Published]) 
     """
     argv = [
         passt,
-        "--foreground", "--quiet",
+        "--foreground",
+        "--quiet",
         # passt ends when this socket closes, so passt never outlives the switch.
-        "--fd", str(fd),
-        "--address", uplink.address,
-        "--gateway", uplink.gateway, "--mac-addr", uplink.gateway_mac,
-        "--mtu", str(addresses.MTU),
+        "--fd",
+        str(fd),
+        "--address",
+        uplink.address,
+        "--gateway",
+        uplink.gateway,
+        "--mac-addr",
+        uplink.gateway_mac,
+        "--mtu",
+        str(addresses.MTU),
         # Nodes have fixed addresses.
-        "--no-dhcp", "--no-dhcpv6", "--no-ra",
-    ]  # fmt: skip
-    argv += ["--ipv6-only"] if addresses.is_ipv6(uplink.address) else [
-        "--ipv4-only", "--netmask", str(addresses.PREFIX_LENGTH), "--no-ndp",
-        "--dns-forward", addresses.NAME_SERVER,
-    ]  # fmt: skip
+        "--no-dhcp",
+        "--no-dhcpv6",
+        "--no-ra",
+    ]
+    argv += (
+        ["--ipv6-only"]
+        if addresses.is_ipv6(uplink.address)
+        else [
+            "--ipv4-only",
+            "--netmask",
+            str(addresses.PREFIX_LENGTH),
+            "--no-ndp",
+            "--dns-forward",
+            addresses.NAME_SERVER,
+        ]
+    )
     has_udp = any(port.protocol == UDP for port in ports)
     if ports and uplink.port.kind is PortKind.CLUSTER:
         # No other protocol takes this uplink, and passt takes 4 or 11 MB less.
@@ -242,8 +259,15 @@ def link_address(address: str) -> bytes:
 def _ndp_question(uplink: Uplink) -> bytes:
     mac, gateway = _mac_of(uplink), addresses.pack(uplink.gateway)
     asked = struct.pack(">BBHI16sBB6s", 135, 0, 0, 0, gateway, 1, 1, mac)
-    head = struct.pack(">IHBB16s16s", 6 << 28, len(asked), socket.IPPROTO_ICMPV6, 255,
-                       link_address(uplink.address), gateway)  # fmt: skip
+    head = struct.pack(
+        ">IHBB16s16s",
+        6 << 28,
+        len(asked),
+        socket.IPPROTO_ICMPV6,
+        255,
+        link_address(uplink.address),
+        gateway,
+    )
     return b"\xff" * 6 + mac + b"\x86\xdd" + head + asked
 
 

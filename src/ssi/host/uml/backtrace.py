@@ -40,9 +40,13 @@ def render_backtrace(console: str, kernel: Path) -> list[str]:
     addresses = "\n".join([*re.findall(", ip 0x([0-9a-f]+)", message), *calls, ""])
     with contextlib.suppress(OSError, subprocess.SubprocessError):
         found = subprocess.run(
-            ["addr2line", "-fipe", symbols_of(kernel)], input=addresses, text=True,
-            capture_output=True, check=True, timeout=30,
-        ).stdout  # fmt: skip
+            ["addr2line", "-fipe", symbols_of(kernel)],
+            input=addresses,
+            text=True,
+            capture_output=True,
+            check=True,
+            timeout=30,
+        ).stdout
         if ".c:" in found:
             return re.sub(r"\S*/tree/(\./)?| \(discriminator \d+\)", "", found).splitlines()
     return [name for _, name in frames]

@@ -66,16 +66,21 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
         f"ubd1={spec.swap}",
         *([f"ubd2={spec.data}", "ssi.data=/dev/ubdc"] if spec.data else []),
         wire_argument(spec.node, wires.network),
-        "con=null", "con0=" + ",".join(f"fd:{end}" for end in wires.console),
-        "ssl=null", f"ssl0=fd:{wires.line}", f"ssl1=fd:{wires.fence}",
+        "con=null",
+        "con0=" + ",".join(f"fd:{end}" for end in wires.console),
+        "ssl=null",
+        f"ssl0=fd:{wires.line}",
+        f"ssl1=fd:{wires.fence}",
         f"ssl2=fd:{wires.streams}",
         f"mconsole=notify:{wires.notify}",
         # With seccomp a system call takes a fraction of the time that it takes with ptrace, but a
         # process can reach all of its kernel's memory (arch/um/os-Linux/start_up.c).
         "seccomp=off" if spec.guarded else "seccomp=on",
         # A node that panics or reboots must end: the other nodes wait for its death.
-        "panic=-1", "noreboot",
-        "quiet", DELAY_LOOP,
+        "panic=-1",
+        "noreboot",
+        "quiet",
+        DELAY_LOOP,
         f"ssi.node={spec.node}",
         *spec.extra,
-    ]  # fmt: skip
+    ]

@@ -93,10 +93,9 @@ class Cpus:
             shares = {one: (idle.get(one, 0) - before[one]) / (POLL_S * _TICKS) for one in measured}
             free, full = find_free(shares)
             earlier, used = used, self._read_used(full) if full else {}
-            group = find_crowded({
-                one: (used[one] - earlier[one]) / POLL_S
-                for one in used.keys() & earlier.keys()
-            })  # fmt: skip
+            group = find_crowded(
+                {one: (used[one] - earlier[one]) / POLL_S for one in used.keys() & earlier.keys()}
+            )
             if group:
                 logger.info("node%d goes to CPU %d of the host", self._nodes[group], free)
                 self._bind(group, {free})
@@ -139,5 +138,6 @@ def _read_idle() -> dict[int, int]:
     lines = [line.split() for line in Path("/proc/stat").read_text().splitlines()]
     return {
         int(name[3:]): sum(map(int, fields[_IDLE]))
-        for name, *fields in lines if name.startswith("cpu") and name != "cpu"
-    }  # fmt: skip
+        for name, *fields in lines
+        if name.startswith("cpu") and name != "cpu"
+    }

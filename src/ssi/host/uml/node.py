@@ -91,10 +91,12 @@ async def run_node(
         )
         links = stack.enter_context(Links(spec.uml_dir / spec.umid))
         spec = dataclasses.replace(
-            spec, ramdisk=links.name(spec.ramdisk, "ramdisk"), swap=links.name(spec.swap, "swap"),
+            spec,
+            ramdisk=links.name(spec.ramdisk, "ramdisk"),
+            swap=links.name(spec.swap, "swap"),
             root=links.name(spec.root, "root") if spec.root else None,
             data=links.name(spec.data, "data") if spec.data else None,
-        )  # fmt: skip
+        )
         log = stack.enter_context(uml_log.open("ab"))
         inherited = [*wires.console, wires.line, wires.fence, wires.streams, wires.network, held]
         inherited += [fd for fd in (spec.turns, spec.pauses) if fd is not None]

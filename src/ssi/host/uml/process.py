@@ -107,10 +107,14 @@ class UmlProcess:
     ) -> UmlProcess:
         """Start `argv` as the leader of a new process group; its output goes to `log`."""
         process = await asyncio.create_subprocess_exec(
-            *argv, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
-            pass_fds=pass_fds, start_new_session=True,
+            *argv,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            pass_fds=pass_fds,
+            start_new_session=True,
             env={"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"},
-        )  # fmt: skip
+        )
         return cls(process)
 
     @property

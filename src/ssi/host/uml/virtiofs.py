@@ -27,12 +27,17 @@ def _choose_sandbox() -> str:
 
 def _list_options(volume: Volume, number: int) -> list[str]:
     options = [
-        f"--shared-dir={volume.source}", f"--tag=host{number}", f"--sandbox={_choose_sandbox()}",
+        f"--shared-dir={volume.source}",
+        f"--tag=host{number}",
+        f"--sandbox={_choose_sandbox()}",
         # With any cache, a node would miss changes of the host and of the other nodes.
-        "--cache=never", "--inode-file-handles=never", "--no-announce-submounts",
+        "--cache=never",
+        "--inode-file-handles=never",
+        "--no-announce-submounts",
         "--xattr",  # for the owners: uml-virtiofs-owners.patch
-        "--log-level=error", *["--readonly"] * volume.read_only,
-    ]  # fmt: skip
+        "--log-level=error",
+        *["--readonly"] * volume.read_only,
+    ]
     for kind, own in ("uid", os.getuid()), ("gid", os.getgid()):
         maps = f"squash-guest:0:{own}:{2**32 - 1}", f"host:{own}:0:1"
         options += [f"--translate-{kind}={one}" for one in maps]
@@ -46,10 +51,15 @@ async def serving(
     """Serve a volume at the socket `path`; yields the server's PID and the kernel's parameter."""
     with socket.create_server(os.fspath(path), family=socket.AF_UNIX) as listener:
         process = await asyncio.create_subprocess_exec(
-            *virtiofsd, f"--fd={listener.fileno()}", *_list_options(volume, number),
-            stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
-            pass_fds=[listener.fileno()], start_new_session=True,
-        )  # fmt: skip
+            *virtiofsd,
+            f"--fd={listener.fileno()}",
+            *_list_options(volume, number),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            pass_fds=[listener.fileno()],
+            start_new_session=True,
+        )
     try:
         yield process.pid, f"virtio_uml.device={path}:{_VIRTIO_FS}"
     finally:

@@ -66,9 +66,11 @@ def parse_caller(fields: Mapping[str, list[str]]) -> Caller:
     """Return the credentials in these fields of /proc/PID/status."""
     uids, gids = ([int(word) for word in fields[key][:3]] for key in ("Uid", "Gid"))
     return Caller(
-        int(fields["Tgid"][0]), (uids[0], uids[1], uids[2]), (gids[0], gids[1], gids[2]),
+        int(fields["Tgid"][0]),
+        (uids[0], uids[1], uids[2]),
+        (gids[0], gids[1], gids[2]),
         tuple(int(word) for word in fields["Groups"]),
-    )  # fmt: skip
+    )
 
 
 def read_limits(pid: int) -> list[int]:

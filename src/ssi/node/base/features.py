@@ -74,9 +74,10 @@ def _is_fixed(module: str) -> Callable[[], bool]:
 
 
 MOUNTS = Feature(
-    "mounts", _option("fuse", "elsewhere", "/"),
+    "mounts",
+    _option("fuse", "elsewhere", "/"),
     "no /devfs; a process has the /dev of its present node; /proc has links for local entries",
-)  # fmt: skip
+)
 FUTEXES = Feature(
     "futexes", Path("/dev/futexes").exists, "a semaphore wakes another node's process a second late"
 )
@@ -94,16 +95,24 @@ RUN = Feature(
 )
 PIPES = Feature("pipes", _function("cuse_pipe_getattr"), "another node's pipe looks like a device")
 SUBSTITUTES = Feature(
-    "substitutes", _function("prctl_substitute"),
+    "substitutes",
+    _function("prctl_substitute"),
     "a command from another node may get another parent and session",
-)  # fmt: skip
+)
 
 ALL = (
     # The newest of the patches of gfs2 stands for all: an older package lacks some.
     Feature("gfs2", _function("gfs2_refresh"), "O_APPEND, fsync and MariaDB lose data"),
     Feature("dlm", _is_fixed("dlm"), "a lock request at a node's death may hang"),
     Feature("dentries", _function("gfs2_locate"), "`..` and getcwd miss another node's rename"),
-    ONE_DEVICE, RUN, PIPES, SUBSTITUTES, MOUNTS, IPC, FUTEXES, NOTICES,
+    ONE_DEVICE,
+    RUN,
+    PIPES,
+    SUBSTITUTES,
+    MOUNTS,
+    IPC,
+    FUTEXES,
+    NOTICES,
     Feature("queues", _function("cuse_mq_open"), "mq_open fails with ENOSYS"),
     FIFOS,
     Feature("sockets", _function("cuse_socket_find"), "another node's Unix socket refuses"),
@@ -115,11 +124,12 @@ ALL = (
     Feature("transfers", Path("/proc/self/resume").exists, "a move cuts a blocked write short"),
     Feature("where", Path("/proc/self/where").exists, "a local process has no /proc/PID/goto"),
     Feature(
-        "ghosts", lambda: bool(read_total(os.getpid())),
+        "ghosts",
+        lambda: bool(read_total(os.getpid())),
         "limits and tracers reach a moved process's ghost; usage counts on one node",
     ),
     Feature("pids", Path("/proc/sys/kernel/pid_first").exists, "ps shows the cluster's helpers"),
-)  # fmt: skip
+)
 
 
 def list_missing() -> list[Feature]:

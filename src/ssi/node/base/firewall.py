@@ -44,14 +44,22 @@ def _describe_table() -> Iterator[tuple[int, bytes]]:
     yield nftables.NEW_RULE, nftables.rule(TABLE, "out", is_loopback, judge(nftables.ACCEPT))
     for protocol, target, port in _CLOSED:
         network = ipaddress.IPv4Network(target)
-        yield nftables.NEW_RULE, nftables.rule(
-            TABLE, "out",
-            load(nftables.TRANSPORT, 2, 2, FIRST), equal(FIRST, struct.pack(">H", port)),
-            load_meta(IP_PROTOCOL, FIRST), equal(FIRST, bytes([protocol])),
-            nftables.is_family(socket.AF_INET),
-            load(nftables.NETWORK, 16, 4, FIRST), nftables.mask(FIRST, network.netmask.packed),
-            equal(FIRST, network.network_address.packed), nftables.drop_unless_root(),
-        )  # fmt: skip
+        yield (
+            nftables.NEW_RULE,
+            nftables.rule(
+                TABLE,
+                "out",
+                load(nftables.TRANSPORT, 2, 2, FIRST),
+                equal(FIRST, struct.pack(">H", port)),
+                load_meta(IP_PROTOCOL, FIRST),
+                equal(FIRST, bytes([protocol])),
+                nftables.is_family(socket.AF_INET),
+                load(nftables.NETWORK, 16, 4, FIRST),
+                nftables.mask(FIRST, network.netmask.packed),
+                equal(FIRST, network.network_address.packed),
+                nftables.drop_unless_root(),
+            ),
+        )
 
 
 def block_users() -> None:

@@ -67,9 +67,14 @@ MAX_PAGES = 1 << 22
 INIT_EXT = 1 << 30
 HAS_RESEND = 1 << 39
 WANTED = (
-    AUTO_INVAL_DATA | DO_READDIRPLUS | NO_OPEN_SUPPORT | PARALLEL_DIROPS | MAX_PAGES | INIT_EXT
+    AUTO_INVAL_DATA
+    | DO_READDIRPLUS
+    | NO_OPEN_SUPPORT
+    | PARALLEL_DIROPS
+    | MAX_PAGES
+    | INIT_EXT
     | HAS_RESEND
-)  # fmt: skip
+)
 
 ELSEWHERE = 1 << 31
 """A flag of attributes: the entry of the root is the real procfs's (fuse-elsewhere.patch)."""
@@ -175,9 +180,23 @@ class Attributes(Value):
         """Return the attributes as struct fuse_attr."""
         seconds, rest = divmod(self.mtime_ns, NANO)
         return _ATTR.pack(
-            self.node, self.size, 0, seconds, seconds, seconds, rest, rest, rest,
-            self.mode, self.links, self.uid, self.gid, self.rdev, 4096, self.flags,
-        )  # fmt: skip
+            self.node,
+            self.size,
+            0,
+            seconds,
+            seconds,
+            seconds,
+            rest,
+            rest,
+            rest,
+            self.mode,
+            self.links,
+            self.uid,
+            self.gid,
+            self.rdev,
+            4096,
+            self.flags,
+        )
 
 
 class Entry(Value):
@@ -193,11 +212,15 @@ class Entry(Value):
         names, attributes = (divmod(int(s * NANO), NANO) for s in (self.name_s, self.attributes_s))
         return (
             _ENTRY.pack(
-                self.attributes.node, self.generation, names[0], attributes[0], names[1],
+                self.attributes.node,
+                self.generation,
+                names[0],
+                attributes[0],
+                names[1],
                 attributes[1],
             )
             + self.attributes.pack()
-        )  # fmt: skip
+        )
 
 
 NO_ENTRY = bytes(_ENTRY.size + _ATTR.size)
@@ -233,9 +256,20 @@ def pack_init(payload: bytes) -> bytes:
         offered |= struct.unpack_from("=I", payload, _INIT_IN.size)[0] << 32
     flags = offered & WANTED
     return _INIT_OUT.pack(
-        7, min(minor, MINOR), readahead, flags & 0xFFFFFFFF, 16, 12, 1 << 17, 1, 32, 0,
-        flags >> 32, 0, 0,
-    )  # fmt: skip
+        7,
+        min(minor, MINOR),
+        readahead,
+        flags & 0xFFFFFFFF,
+        16,
+        12,
+        1 << 17,
+        1,
+        32,
+        0,
+        flags >> 32,
+        0,
+        0,
+    )
 
 
 def pack_attributes(attributes: Attributes, valid_s: float) -> bytes:

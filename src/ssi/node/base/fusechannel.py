@@ -89,9 +89,13 @@ class Channel:
     """A mounted file system's descriptor."""
 
     def __init__(
-        self, fd: int, name: str = "/proc", *, restarted: bool = False,
+        self,
+        fd: int,
+        name: str = "/proc",
+        *,
+        restarted: bool = False,
         on_init: Callable[[], None] = lambda: None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Take ownership of `fd`, which was an earlier ssid's if `restarted`.
 
         `name` is for the log. `on_init` is called when the kernel's first request is answered.

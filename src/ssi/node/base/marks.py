@@ -58,9 +58,13 @@ class Mark(Value):
         if not _MARKED <= limit < 2 * _MARKED:
             return None
         return cls(
-            limit & MAX_LINEAGE, limit >> _NODE_AT & _NODE_MASK, bool(limit & _FLOATS),
-            bool(limit & _SERVICE), bool(limit & _SESSIONS), own_run=bool(limit & _OWN_RUN),
-        )  # fmt: skip
+            limit & MAX_LINEAGE,
+            limit >> _NODE_AT & _NODE_MASK,
+            bool(limit & _FLOATS),
+            bool(limit & _SERVICE),
+            bool(limit & _SESSIONS),
+            own_run=bool(limit & _OWN_RUN),
+        )
 
 
 def make_limits(pid: int, mark: Mark) -> list[tuple[int, int]]:

@@ -150,9 +150,13 @@ def load_meta(key: int, register: int) -> bytes:
 def mask(register: int, bits: bytes) -> bytes:
     """Leave only some bits of a register."""
     return _express(
-        "bitwise", number(1, register), number(2, register), number(3, len(bits)),
-        nest(4, attribute(_VALUE, bits)), nest(5, attribute(_VALUE, bytes(len(bits)))),
-    )  # fmt: skip
+        "bitwise",
+        number(1, register),
+        number(2, register),
+        number(3, len(bits)),
+        nest(4, attribute(_VALUE, bits)),
+        nest(5, attribute(_VALUE, bytes(len(bits)))),
+    )
 
 
 def equal(register: int, value: bytes) -> bytes:

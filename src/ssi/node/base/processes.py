@@ -37,9 +37,12 @@ MAX_START_TIME = 2**34 - 1
 
 
 def start_process(
-    argv: Sequence[str], environment: Mapping[str, str] | None = None, *,
-    fds: Collection[int] = (), log_path: str = LOG,
-) -> int:  # fmt: skip
+    argv: Sequence[str],
+    environment: Mapping[str, str] | None = None,
+    *,
+    fds: Collection[int] = (),
+    log_path: str = LOG,
+) -> int:
     """Start `argv` in a session of its own, its output in a log; return its PID.
 
     The process inherits `fds` under their numbers. This function uses neither subprocess nor

@@ -72,13 +72,14 @@ class Rule(Value):
         action = _TO_TABLE if self.table else _BLACKHOLE
         return (
             _ROUTE.pack(family, *lengths, 0, _NAMED, 0, 0, action, 0)
-            + _number(_TABLE, self.table) + _number(_PREFERENCE, self.preference)
+            + _number(_TABLE, self.table)
+            + _number(_PREFERENCE, self.preference)
             + (attribute(_TARGET, pack(self.target)) if self.target else b"")
             + (attribute(_SOURCE, pack(self.source)) if self.source else b"")
             + (attribute(_DEVICE, b"lo\0") if self.target else b"")
             + (_number(_MARK, self.mark) if self.mark else b"")
             + (attribute(_PROTOCOL, bytes([self.protocol])) if self.protocol else b"")
-        )  # fmt: skip
+        )
 
 
 class Routes(Netlink):
@@ -135,21 +136,28 @@ class Routes(Netlink):
     # -- routes --------------------------------------------------------------------------------
 
     def set_route(
-        self, network: str, device: str, table: int, *, source: str = "", gateway: str = "",
+        self,
+        network: str,
+        device: str,
+        table: int,
+        *,
+        source: str = "",
+        gateway: str = "",
         here: bool = False,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Set a table's route to `network` by an interface; `here`: the route is to this node."""
         family, packed, length = _split(network)
         kind, scope = (_OF_NODE, _HERE) if here else (_UNICAST, _ANYWHERE if gateway else _ON_LINK)
         self._add(
             _NEW_ROUTE,
             _ROUTE.pack(family, length, 0, 0, _NAMED, _BY_DAEMON, scope, kind, 0),
-            _number(_TABLE, table), _number(_OUT, socket.if_nametoindex(device)),
+            _number(_TABLE, table),
+            _number(_OUT, socket.if_nametoindex(device)),
             attribute(_TARGET, packed) if length else b"",
             attribute(_FROM, pack(source)) if source else b"",
             attribute(_GATEWAY, pack(gateway)) if gateway else b"",
             flags=CREATE | REPLACE,
-        )  # fmt: skip
+        )
 
     def delete_route(self, network: str, table: int) -> None:
         """Remove a table's route to `network`."""
@@ -161,11 +169,12 @@ class Routes(Netlink):
         """Add a permanent neighbour entry for an address."""
         index = socket.if_nametoindex(device)
         self._add(
-            _NEW_NEIGHBOUR, _NEIGHBOUR.pack(_family(address), index, _PERMANENT, 0, 0),
+            _NEW_NEIGHBOUR,
+            _NEIGHBOUR.pack(_family(address), index, _PERMANENT, 0, 0),
             attribute(_TARGET, pack(address)),
             attribute(_SOURCE, bytes.fromhex(mac.replace(":", ""))),
             flags=CREATE | REPLACE,
-        )  # fmt: skip
+        )
 
     # -- rules ---------------------------------------------------------------------------------
 

@@ -198,9 +198,11 @@ class Cluster:
 
     def _learn(self) -> None:
         ring = self._members.view.members if self._members.view else ()
-        self._take(self._replica.learn(
-            voter=self._members.votes, founder=self._members.founds, ring=frozenset(ring)
-        ))  # fmt: skip
+        self._take(
+            self._replica.learn(
+                voter=self._members.votes, founder=self._members.founds, ring=frozenset(ring)
+            )
+        )
 
     def _on_group_change(self, change: Change) -> None:
         self._daemons = change.members
@@ -381,8 +383,9 @@ class Cluster:
             late = self._ignorant(index)
             raise TimedOut(
                 f"not done within {timeout_s:.0f} s: node {fold_nodes(late or {self.node})} does "
-                "not know of the change", hint="`cluster -v` shows which nodes are up",
-            ) from error  # fmt: skip
+                "not know of the change",
+                hint="`cluster -v` shows which nodes are up",
+            ) from error
         finally:
             self._results.pop(number, None)
         return state

@@ -34,14 +34,17 @@ class _Iovec(ctypes.Structure):
 
 # cpg.h: handle, group, node, pid, message, its length
 _DELIVER = ctypes.CFUNCTYPE(
-    None, ctypes.c_uint64, ctypes.POINTER(_Name), ctypes.c_uint32, ctypes.c_uint32,
-    ctypes.c_void_p, ctypes.c_size_t,
-)  # fmt: skip
+    None,
+    ctypes.c_uint64,
+    ctypes.POINTER(_Name),
+    ctypes.c_uint32,
+    ctypes.c_uint32,
+    ctypes.c_void_p,
+    ctypes.c_size_t,
+)
 # cpg.h: handle, group, then the present, the departed and the joined members, each with a count
 _LIST = (ctypes.POINTER(_Address), ctypes.c_size_t)
-_CHANGE = ctypes.CFUNCTYPE(
-    None, ctypes.c_uint64, ctypes.POINTER(_Name), *_LIST, *_LIST, *_LIST
-)  # fmt: skip
+_CHANGE = ctypes.CFUNCTYPE(None, ctypes.c_uint64, ctypes.POINTER(_Name), *_LIST, *_LIST, *_LIST)
 
 
 class _Callbacks(ctypes.Structure):
@@ -80,9 +83,11 @@ class Group(Connection):
     """Membership in one process group."""
 
     def __init__(
-        self, name: str, on_message: Callable[[int, bytes], None],
+        self,
+        name: str,
+        on_message: Callable[[int, bytes], None],
         on_change: Callable[[Change], None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Connect to corosync, or raise CorosyncError: while it starts, try again."""
         self._on_message = on_message
         self._on_change = on_change

@@ -16,9 +16,13 @@ CS_DISPATCH_ALL = 2
 
 # quorum.h: void (handle, quorate, ring_seq, entries, list of node numbers)
 _NOTIFY = ctypes.CFUNCTYPE(
-    None, ctypes.c_uint64, ctypes.c_uint32, ctypes.c_uint64, ctypes.c_uint32,
+    None,
+    ctypes.c_uint64,
+    ctypes.c_uint32,
+    ctypes.c_uint64,
+    ctypes.c_uint32,
     ctypes.POINTER(ctypes.c_uint32),
-)  # fmt: skip
+)
 
 
 class _Callbacks(ctypes.Structure):

@@ -51,9 +51,16 @@ class Boot:
     """Brings the node up once; a restarted ssid passes through the phases that are done already."""
 
     def __init__(
-        self, settings: Settings, host: HostLine, members: Members, cluster: Cluster,
-        disk: root.Disk, group: asyncio.TaskGroup, *, restarted: bool,
-    ) -> None:  # fmt: skip
+        self,
+        settings: Settings,
+        host: HostLine,
+        members: Members,
+        cluster: Cluster,
+        disk: root.Disk,
+        group: asyncio.TaskGroup,
+        *,
+        restarted: bool,
+    ) -> None:
         self._disk = disk
         self._group = group
         self._cluster = cluster

@@ -76,9 +76,8 @@ def _end_rest(before: State, now: State) -> None:
 
 
 async def run(  # noqa: PLR0915 - only wiring
-    settings: Settings, log: NodeLog, corosync_fd: int, listener: socket.socket, *,
-    restarted: bool,
-) -> None:  # fmt: skip
+    settings: Settings, log: NodeLog, corosync_fd: int, listener: socket.socket, *, restarted: bool
+) -> None:
     """Run the node of `settings` until it is switched off."""
     host = HostLine(await wrap_line(open_raw(settings.line)))
     boot_id = BOOT_ID.read_text().strip()
@@ -126,12 +125,15 @@ async def run(  # noqa: PLR0915 - only wiring
             async with asyncio.TaskGroup() as services:
                 if await boot.run(lambda: space.open(services)):
                     for service in (
-                        forget_orphans(launcher), auto_restart("the root's log", rootlog.run),
+                        forget_orphans(launcher),
+                        auto_restart("the root's log", rootlog.run),
                         auto_restart("tidying", boot.tidy),
                         auto_restart("the journals", boot.follow_journals),
-                        proc.run(), shared.run(), auto_restart("the leveller", leveller.run),
+                        proc.run(),
+                        shared.run(),
+                        auto_restart("the leveller", leveller.run),
                         auto_restart("the cluster address", address.run),
-                    ):  # fmt: skip
+                    ):
                         services.create_task(service)
                     group.create_task(init.run())
 
@@ -148,11 +150,19 @@ async def run(  # noqa: PLR0915 - only wiring
 
         for service in (
             auto_restart("the daemons' log", partial(daemonlogs.follow, log, at_end=restarted)),
-            kernellog.follow(log, at_end=restarted), health.beat(host),
-            watchdog.watch(host, log), withdrawal.watch(host), host.listen(), cluster.run(),
-            ics.run(), auto_restart("the clock", clocks.run), local.run(), disk.run(),
-            heap.trim(), REST.watch(lambda: cluster.size > FEW),
-        ):  # fmt: skip
+            kernellog.follow(log, at_end=restarted),
+            health.beat(host),
+            watchdog.watch(host, log),
+            withdrawal.watch(host),
+            host.listen(),
+            cluster.run(),
+            ics.run(),
+            auto_restart("the clock", clocks.run),
+            local.run(),
+            disk.run(),
+            heap.trim(),
+            REST.watch(lambda: cluster.size > FEW),
+        ):
             group.create_task(service)
         opening = group.create_task(open_node())
         group.create_task(ShutdownDriver(cluster, init.executor, host, leave_node).run())

@@ -152,9 +152,19 @@ class Frame(Value):
     def pack(self) -> bytes:
         """Return the packet."""
         head = _FRAME.pack(
-            len(self.data), self.type, self.kind, self.operation, self.flags, self.owner,
-            self.value & 0xFFFFFFFF, self.id, self.end, self.result, self.size, self.kept,
-        )  # fmt: skip
+            len(self.data),
+            self.type,
+            self.kind,
+            self.operation,
+            self.flags,
+            self.owner,
+            self.value & 0xFFFFFFFF,
+            self.id,
+            self.end,
+            self.result,
+            self.size,
+            self.kept,
+        )
         return head + self.data
 
     @classmethod
@@ -166,9 +176,19 @@ class Frame(Value):
             _FRAME.unpack_from(packet)
         )
         return cls(
-            Type(kind), Kind(of), operation, flags, owner, value, number, end, result, size,
-            packet[SIZE:], kept,
-        )  # fmt: skip
+            Type(kind),
+            Kind(of),
+            operation,
+            flags,
+            owner,
+            value,
+            number,
+            end,
+            result,
+            size,
+            packet[SIZE:],
+            kept,
+        )
 
     @property
     def snapshot(self) -> bytes:

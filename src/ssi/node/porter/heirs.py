@@ -82,9 +82,8 @@ class Heirs:
     """This node as an heir, for one kind of object."""
 
     def __init__(
-        self, kind: Kind, snapshots: Snapshots, porter: Porter, cluster: Cluster, rpc: Rpc,
-        ics: Ics,
-    ) -> None:  # fmt: skip
+        self, kind: Kind, snapshots: Snapshots, porter: Porter, cluster: Cluster, rpc: Rpc, ics: Ics
+    ) -> None:
         self._kind = kind
         self.snapshots = snapshots
         self._porter = porter

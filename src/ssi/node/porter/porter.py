@@ -137,11 +137,13 @@ class Porter:
         lives = state.view.boots | {node: life}
         peers = [
             Peer(
-                Home(one, boot).owner, node_address(one),
-                self._ics.sign(f"porter {life} {boot}"), self._ics.sign(f"porter {boot} {life}"),
+                Home(one, boot).owner,
+                node_address(one),
+                self._ics.sign(f"porter {life} {boot}"),
+                self._ics.sign(f"porter {boot} {life}"),
             )
             for one, boot in sorted(lives.items(), key=lambda each: each[0] != node)
-        ]  # fmt: skip
+        ]
         self._send(Frame(Type.PEERS, data=pack_peers(peers)))
 
     # -- the kernel ------------------------------------------------------------------------------

@@ -190,9 +190,12 @@ def make_call(attempt: Attempt) -> Reply:
     # The caller's buffer may be longer than the part that ssid uses.
     is_size = not layout.size and {Role.GIVEN, Role.TAKEN} & set(layout.arguments)
     values: Mapping[Role, object] = {
-        Role.PID: attempt.pid, Role.GIVEN: attempt.given or None, Role.TAKEN: taken,
-        Role.VALUE: size if is_size else attempt.value, Role.FLAGS: attempt.flags,
-    }  # fmt: skip
+        Role.PID: attempt.pid,
+        Role.GIVEN: attempt.given or None,
+        Role.TAKEN: taken,
+        Role.VALUE: size if is_size else attempt.value,
+        Role.FLAGS: attempt.flags,
+    }
     arguments = [values[what] if isinstance(what, Role) else what for what in layout.arguments]
     result = syscall(layout.number, *arguments)
     # sched_getaffinity returns the length written; the other calls fill the whole buffer.
@@ -350,8 +353,11 @@ def _allows_io_priority(attempt: Attempt, target: Caller) -> bool:
 
 
 _RULES: Mapping[str, Callable[[Attempt, Caller], bool]] = {
-    "sched_setparam": _allows_policy, "sched_setscheduler": _allows_policy,
-    "sched_setaffinity": _allows_affinity, "prlimit64": _allows_limit,
-    "sched_setattr": _allows_attributes, "ioprio_set": _allows_io_priority,
+    "sched_setparam": _allows_policy,
+    "sched_setscheduler": _allows_policy,
+    "sched_setaffinity": _allows_affinity,
+    "prlimit64": _allows_limit,
+    "sched_setattr": _allows_attributes,
+    "ioprio_set": _allows_io_priority,
     "setpriority": _allows_nice,
-}  # fmt: skip
+}

@@ -61,9 +61,13 @@ class Births:
             elif count := (not one.path) + bool(one.position):
                 handles[one.fd] = count
         return dataclasses.replace(
-            self._bodies.make(request.id, home, Phase.STARTING), tty=request.tty,
-            pinned=request.pinned, devices=request.devices, handles=handles, twins=twins,
-        )  # fmt: skip
+            self._bodies.make(request.id, home, Phase.STARTING),
+            tty=request.tty,
+            pinned=request.pinned,
+            devices=request.devices,
+            handles=handles,
+            twins=twins,
+        )
 
     async def _start(self, body: Body, request: StartBody, program: Program) -> StartFailure | None:
         descriptors, parent = request.descriptors, request.parent
@@ -135,11 +139,23 @@ def _make_program(request: StartBody, command: frames.Call) -> Program:
     if len(limits) % 2:
         raise ProtocolError("a process has limits in pairs")
     return Program(
-        command.argv, command.environment, command.cwd, caller.uids[0], caller.gids[0],
-        caller.groups, command.umask, nice=request.nice, pid=caller.pid,
-        effective=(caller.uids[1], caller.gids[1]), session=request.session == caller.pid,
-        group=LEADS if request.group == caller.pid else request.group, blocked=request.blocked,
-        ignored=request.ignored, limits=list(zip(limits[::2], limits[1::2], strict=True)),
-        no_new_privileges=request.no_new_privileges, death_signal=request.death_signal,
-        named=request.named, packed=command.packed,
-    )  # fmt: skip
+        command.argv,
+        command.environment,
+        command.cwd,
+        caller.uids[0],
+        caller.gids[0],
+        caller.groups,
+        command.umask,
+        nice=request.nice,
+        pid=caller.pid,
+        effective=(caller.uids[1], caller.gids[1]),
+        session=request.session == caller.pid,
+        group=LEADS if request.group == caller.pid else request.group,
+        blocked=request.blocked,
+        ignored=request.ignored,
+        limits=list(zip(limits[::2], limits[1::2], strict=True)),
+        no_new_privileges=request.no_new_privileges,
+        death_signal=request.death_signal,
+        named=request.named,
+        packed=command.packed,
+    )

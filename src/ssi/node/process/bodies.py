@@ -211,9 +211,13 @@ class Bodies(Driver[Body]):
     def expect_for_stand_in(self, new: Body, one: StandIn) -> Body:
         """Enter an arriving body that replaces its stand-in and takes the stand-in's children."""
         new = dataclasses.replace(
-            new, pid=one.pid, start_time=find_start(one.pid), job=one.job, devices=one.devices,
+            new,
+            pid=one.pid,
+            start_time=find_start(one.pid),
+            job=one.job,
+            devices=one.devices,
             parent=one.parent,
-        )  # fmt: skip
+        )
         body = self.expect(new if one.parent else new.do(Do.WATCH))
         self._stand_ins.replace(one, body)
         return body

@@ -15,9 +15,14 @@ from ssi.node.base.smallfiles import read_bytes
 from ssi.node.userland.root import USERLAND
 
 NAMESPACES = {
-    "mnt": "mount", "net": "network", "user": "user", "pid": "PID", "pid_for_children": "PID",
-    "ipc": "IPC", "uts": "UTS",
-}  # fmt: skip
+    "mnt": "mount",
+    "net": "network",
+    "user": "user",
+    "pid": "PID",
+    "pid_for_children": "PID",
+    "ipc": "IPC",
+    "uts": "UTS",
+}
 _SYS_ADMIN = 1 << 21
 _SECCOMP = rb"\nSeccomp:\t(\d)\nSeccomp_filters:\t(\d+)"
 

@@ -44,9 +44,15 @@ _ROUNDS = 5
 """A listing that changes while it is read is repeated so many times at most."""
 
 KEPT_FLAGS = (
-    os.O_ACCMODE | os.O_APPEND | os.O_NONBLOCK | os.O_DIRECTORY | os.O_PATH | os.O_SYNC
-    | os.O_DIRECT | os.O_NOATIME
-)  # fmt: skip
+    os.O_ACCMODE
+    | os.O_APPEND
+    | os.O_NONBLOCK
+    | os.O_DIRECTORY
+    | os.O_PATH
+    | os.O_SYNC
+    | os.O_DIRECT
+    | os.O_NOATIME
+)
 
 _TERMINAL = re.compile(r"/dev/(ssi|console|tty\w*|pts/\d+)")
 

@@ -220,11 +220,15 @@ class Device:
         self._is_ready = False
         """All owners are known, and no request waits in `_early`."""
         self.handlers: dict[int, Callable[[_Request], Awaitable[bytes]]] = {
-            Op.CUSE_INIT: _describe, Op.OPEN: self._open, Op.RELEASE: self._release,
-            Op.READ: self._transfer, Op.WRITE: self._transfer, Op.IOCTL: self._control,
+            Op.CUSE_INIT: _describe,
+            Op.OPEN: self._open,
+            Op.RELEASE: self._release,
+            Op.READ: self._transfer,
+            Op.WRITE: self._transfer,
+            Op.IOCTL: self._control,
             Op.POLL: self._poll,
             **dict.fromkeys(NAMES, functools.partial(self._pass_on, Kind.QUEUE)),
-        }  # fmt: skip
+        }
         """By operation: a function that returns the reply's payload, or raises OSError."""
 
     async def start(self, launcher: Launcher, reopen: Reopen) -> None:

@@ -56,9 +56,12 @@ class Foreign:
         self._sent: dict[str, Reply] = {}
         """The results of sent signals, so that ssid sends no signal twice."""
         self.judges: dict[int, Judge] = {
-            KILL: self._kill, TKILL: self._tkill, TGKILL: self._tgkill, SIGQUEUE: self._sigqueue,
+            KILL: self._kill,
+            TKILL: self._tkill,
+            TGKILL: self._tgkill,
+            SIGQUEUE: self._sigqueue,
             TGSIGQUEUE: self._tgsigqueue,
-        }  # fmt: skip
+        }
         """The judge for each system call number."""
         ics.serve(
             Signal.answered_by(self.pass_on(self._answer_signal)),
@@ -382,9 +385,10 @@ class Foreign:
     def _list_all(self, caller: int) -> list[int]:
         spared = {caller, self._launcher.pid}
         return [
-            pid for pid in list_people()
+            pid
+            for pid in list_people()
             if pid not in spared and not self._locator.only_holds_pid(pid)
-        ]  # fmt: skip
+        ]
 
 
 def is_thread_of(thread: int, pid: int) -> bool:

@@ -270,9 +270,14 @@ class Ghosts(Driver[Ghost]):
             return -errno.EIO, b""
         number = next(self._numbers)
         packed = pack_order(
-            request.order, number=number, fd=request.fd, value=request.value, size=request.size,
-            flags=request.flags, data=request.data,
-        )  # fmt: skip
+            request.order,
+            number=number,
+            fd=request.fd,
+            value=request.value,
+            size=request.size,
+            flags=request.flags,
+            data=request.data,
+        )
         self._calls[number] = ghost.id, packed
         try:
             # A disconnected ghost receives the order when it reconnects.

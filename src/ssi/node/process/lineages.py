@@ -127,9 +127,11 @@ class Lineages:
         """Send each process the signal once: a ghost passes its signal on to its body."""
         found = await self._ask(lambda choice: SignalLineage(choice, number), choices)
         ghostless = [
-            pid for pids in found.values() for pid in pids
+            pid
+            for pids in found.values()
+            for pid in pids
             if pid not in found.get(origin_of(pid), ())
-        ]  # fmt: skip
+        ]
         if ghostless and number not in _DIRECT:
             await self._ask(lambda choice: SignalLineage(choice, number, ghostless), choices)
         return found

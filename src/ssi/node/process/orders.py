@@ -85,9 +85,15 @@ class Hello(Value):
 
 
 def pack_order(
-    order: Order, *, fd: int = -1, number: int = 0, value: int = 0, size: int = 0, flags: int = 0,
+    order: Order,
+    *,
+    fd: int = -1,
+    number: int = 0,
+    value: int = 0,
+    size: int = 0,
+    flags: int = 0,
     data: bytes = b"",
-) -> bytes:  # fmt: skip
+) -> bytes:
     """Return an order; `number` is its id."""
     return _ORDER.pack(order, fd, number, value & 0xFFFFFFFF, size, flags, 0) + data
 

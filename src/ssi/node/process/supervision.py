@@ -98,9 +98,10 @@ def _find_main(pids: Collection[int], skipped: Collection[int], wanted: int) -> 
             if not is_ending(pid):
                 lineage[pid] = read_stat(pid)
     found = (
-        pid for pid, fields in lineage.items()
+        pid
+        for pid, fields in lineage.items()
         if pid not in skipped and (pid == wanted if wanted else int(fields[PARENT]) not in lineage)
-    )  # fmt: skip
+    )
     return min(found, key=lambda pid: int(lineage[pid][START]), default=0)
 
 
@@ -135,9 +136,10 @@ class Supervisor:
         self._locator = locator
         self._once = Once()
         ics.serve(
-            FindMain.answered_by(self._answer_find), WaitMain.answered_by(self._answer_wait),
+            FindMain.answered_by(self._answer_find),
+            WaitMain.answered_by(self._answer_wait),
             SignalMain.answered_by(self._answer_signal),
-        )  # fmt: skip
+        )
 
     async def wait_disks(self) -> None:
         """Wait until this node has mounted the disks that it takes over from a dead node."""
@@ -159,9 +161,13 @@ class Supervisor:
         await self.lineages.end(choices, what, timeout_s=timeout_s)
 
     async def start(
-        self, key: str, program: Program, fds: Sequence[int], mark: Mark | None = None,
+        self,
+        key: str,
+        program: Program,
+        fds: Sequence[int],
+        mark: Mark | None = None,
         limits: Mapping[int, tuple[int, int]] | None = None,
-    ) -> Process:  # fmt: skip
+    ) -> Process:
         """Start a job, unless one has this key already; raises OSError, SsiError."""
         await self.launcher.wait_connected()
         if mark:

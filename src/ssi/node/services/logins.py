@@ -58,11 +58,18 @@ def render_session(login: Login, node: int, users: Mapping[int, str]) -> str:
     """Return a session's file. The consoles of all nodes have one name, so the host is the node."""
     uid = next((uid for uid, name in users.items() if name == login.user), login.uid)
     fields = {
-        "UID": uid, "USER": login.user or users.get(uid, "?"), "ACTIVE": 1, "STATE": "active",
-        "TYPE": "tty", "CLASS": "user", "TTY": login.terminal, "REMOTE": int(bool(login.host)),
-        "REMOTE_HOST": login.host or f"node{node}", "LEADER": login.pid,
+        "UID": uid,
+        "USER": login.user or users.get(uid, "?"),
+        "ACTIVE": 1,
+        "STATE": "active",
+        "TYPE": "tty",
+        "CLASS": "user",
+        "TTY": login.terminal,
+        "REMOTE": int(bool(login.host)),
+        "REMOTE_HOST": login.host or f"node{node}",
+        "LEADER": login.pid,
         "REALTIME": login.since_s * 10**6,
-    }  # fmt: skip
+    }
     return "".join(f"{key}={value}\n" for key, value in fields.items())
 
 

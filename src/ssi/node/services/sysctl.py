@@ -29,16 +29,34 @@ MODULES = Path("/proc/modules")
 LOADER = "/usr/lib/systemd/systemd-modules-load"
 
 RESERVED = (
-    "kernel/pid_*", "kernel/ns_last_pid", "kernel/node", "kernel/ipc_range", "kernel/*_next_id",
-    "kernel/hostname", "kernel/printk", "kernel/modprobe", "kernel/modules_disabled",
-    "kernel/hotplug", "user/max_mnt_namespaces",
-    "net/ipv4/udp_mem", "net/ipv4/ip_forward", "net/ipv4/ip_early_demux",
-    "net/ipv4/vs/expire_nodest_conn", "net/ipv4/vs/conn_lfactor", "net/ipv4/vs/backup_only",
-    "net/ipv?/conf/*/forwarding", "net/ipv4/conf/*/rp_filter", "net/ipv4/conf/*/send_redirects",
-    "net/ipv4/conf/*/arp_announce", "net/ipv4/conf/*/arp_ignore", "net/ipv4/conf/*/accept_local",
-    "net/ipv4/conf/*/route_localnet", "net/ipv6/conf/*/disable_ipv6", "net/ipv6/conf/*/accept_dad",
+    "kernel/pid_*",
+    "kernel/ns_last_pid",
+    "kernel/node",
+    "kernel/ipc_range",
+    "kernel/*_next_id",
+    "kernel/hostname",
+    "kernel/printk",
+    "kernel/modprobe",
+    "kernel/modules_disabled",
+    "kernel/hotplug",
+    "user/max_mnt_namespaces",
+    "net/ipv4/udp_mem",
+    "net/ipv4/ip_forward",
+    "net/ipv4/ip_early_demux",
+    "net/ipv4/vs/expire_nodest_conn",
+    "net/ipv4/vs/conn_lfactor",
+    "net/ipv4/vs/backup_only",
+    "net/ipv?/conf/*/forwarding",
+    "net/ipv4/conf/*/rp_filter",
+    "net/ipv4/conf/*/send_redirects",
+    "net/ipv4/conf/*/arp_announce",
+    "net/ipv4/conf/*/arp_ignore",
+    "net/ipv4/conf/*/accept_local",
+    "net/ipv4/conf/*/route_localnet",
+    "net/ipv6/conf/*/disable_ipv6",
+    "net/ipv6/conf/*/accept_dad",
     "net/ipv6/conf/lo/mtu",
-)  # fmt: skip
+)
 """ssid or the ramdisk sets these keys, or needs their defaults."""
 
 

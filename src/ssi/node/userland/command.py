@@ -47,9 +47,13 @@ def start_in_ramdisk(
     async def start(fds: Sequence[int]) -> Child:
         stdin, stdout, stderr = fds
         process = await asyncio.create_subprocess_exec(
-            *argv, stdin=stdin, stdout=stdout, stderr=stderr, env=environment,
+            *argv,
+            stdin=stdin,
+            stdout=stdout,
+            stderr=stderr,
+            env=environment,
             start_new_session=session,
-        )  # fmt: skip
+        )
         # Unlike the daemons, the command may take much memory; the OOM killer may then kill it.
         with contextlib.suppress(OSError):
             write_bytes(f"/proc/{process.pid}/oom_score_adj", b"0")

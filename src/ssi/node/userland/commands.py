@@ -173,9 +173,12 @@ class Commands:
                 await self._launcher.wait_connected()  # the userland is complete then
                 self._of_root = await in_userland(read_variables)
             program = Program(
-                argv, ENVIRONMENT | self._of_root | given, cwd=ENVIRONMENT["HOME"],
-                session=session, group=LEADS if session else STAYS,
-            )  # fmt: skip
+                argv,
+                ENVIRONMENT | self._of_root | given,
+                cwd=ENVIRONMENT["HOME"],
+                session=session,
+                group=LEADS if session else STAYS,
+            )
             return await start_in_userland(self._launcher, program)(fds)
 
         return start

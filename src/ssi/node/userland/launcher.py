@@ -149,17 +149,34 @@ def _pack_start(
     if program.substitute:
         flags |= _Flag.SUBSTITUTE
     packet = _START.pack(
-        _Request.START, key.encode(), program.pid, program.blocked, program.ignored, program.uid,
-        uid, program.gid, gid, program.umask, program.nice, flags, program.group,
-        program.death_signal, len(program.limits), len(program.groups), len(numbers),
-        len(program.argv) + packed.argc, packed.envc + len(program.environment),
-    )  # fmt: skip
+        _Request.START,
+        key.encode(),
+        program.pid,
+        program.blocked,
+        program.ignored,
+        program.uid,
+        uid,
+        program.gid,
+        gid,
+        program.umask,
+        program.nice,
+        flags,
+        program.group,
+        program.death_signal,
+        len(program.limits),
+        len(program.groups),
+        len(numbers),
+        len(program.argv) + packed.argc,
+        packed.envc + len(program.environment),
+    )
     values = [value & UNLIMITED for limit in program.limits for value in limit]
     details: list[bytes | bytearray] = [
-        array.array("Q", values).tobytes(), array.array("I", [*program.groups, *numbers]).tobytes(),
-        *(os.fsencode(word) + b"\0" for word in program.argv), packed.strings,
+        array.array("Q", values).tobytes(),
+        array.array("I", [*program.groups, *numbers]).tobytes(),
+        *(os.fsencode(word) + b"\0" for word in program.argv),
+        packed.strings,
         *(os.fsencode(string) + b"\0" for string in last),
-    ]  # fmt: skip
+    ]
     return packet, b"".join(details)
 
 

@@ -305,9 +305,17 @@ class LocalServer:
                 return
             call = caller.call.result()
             request = Request(
-                call.argv, call.environment, call.cwd, call.umask,
-                peer.pid, peer.uid, peer.gid, peer.groups, caller.inbox, call.is_abridged,
-            )  # fmt: skip
+                call.argv,
+                call.environment,
+                call.cwd,
+                call.umask,
+                peer.pid,
+                peer.uid,
+                peer.gid,
+                peer.groups,
+                caller.inbox,
+                call.is_abridged,
+            )
             # From here on the caller must not just retry: the request may have had an effect.
             caller.post(frames.encode_frame(Reply.ACCEPTED))
             status = await self._run(request, Output(caller))

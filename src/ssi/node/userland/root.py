@@ -80,9 +80,11 @@ def mount_once(kind: str, directory: Path, options: str = "") -> None:
 async def run(*argv: str) -> None:
     """Run `argv` of the ramdisk; on failure, raise SsiError with the command's output."""
     process = await asyncio.create_subprocess_exec(
-        *argv, stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
-    )  # fmt: skip
+        *argv,
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+    )
     output, _ = await process.communicate()
     if process.returncode:
         reason = output.decode(errors="replace").strip().replace("\n", "; ")
@@ -154,9 +156,14 @@ async def enter_userland(node: int, life: str) -> None:
         return
     USERLAND.touch()
     await run(
-        "unshare", f"--mount={USERLAND}", "--propagation", "private",
-        "/sbin/make-userland", str(node), life,
-    )  # fmt: skip
+        "unshare",
+        f"--mount={USERLAND}",
+        "--propagation",
+        "private",
+        "/sbin/make-userland",
+        str(node),
+        life,
+    )
 
 
 def script_argv(script: str, *words: str) -> list[str]:

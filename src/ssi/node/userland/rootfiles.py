@@ -35,8 +35,10 @@ _MOST_BYTES = 128
 
 class _Handle(ctypes.Structure):
     _fields_ = (
-        ("size", ctypes.c_uint), ("kind", ctypes.c_int), ("data", ctypes.c_ubyte * _MOST_BYTES)
-    )  # fmt: skip
+        ("size", ctypes.c_uint),
+        ("kind", ctypes.c_int),
+        ("data", ctypes.c_ubyte * _MOST_BYTES),
+    )
 
 
 def identify(path: str, *, follow: bool = True) -> str:

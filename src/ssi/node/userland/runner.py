@@ -131,9 +131,16 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
     """Run one command to its end; answer its status. Cancellation hangs up on the command."""
     request = await receive_request(call, run.request)
     program = Program(
-        request.argv, request.environment, request.cwd, run.uid, run.gid, run.groups,
-        request.umask, no_new_privileges=run.no_new_privileges, packed=request.packed,
-    )  # fmt: skip
+        request.argv,
+        request.environment,
+        request.cwd,
+        run.uid,
+        run.gid,
+        run.groups,
+        request.umask,
+        no_new_privileges=run.no_new_privileges,
+        packed=request.packed,
+    )
     launch = start_in_userland(launcher, program)
     started = asyncio.Event()
 

@@ -33,9 +33,13 @@ HEAD_START_S = 3.0
 
 async def _run(*argv: str, given: str = "", **environment: str) -> str:
     process = await asyncio.create_subprocess_exec(
-        *argv, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE, env=os.environ | environment, start_new_session=True,
-    )  # fmt: skip
+        *argv,
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+        env=os.environ | environment,
+        start_new_session=True,
+    )
     try:
         output, complaint = await process.communicate(given.encode())
     finally:
@@ -51,9 +55,22 @@ async def _run(*argv: str, given: str = "", **environment: str) -> str:
 async def _ask_ipmi(bmc: Bmc, verb: str) -> str:
     suite = ("-C", bmc.path.strip("/")) if bmc.path.strip("/") else ()
     return await _run(
-        "ipmitool", "-I", "lanplus", "-H", bmc.host, "-p", str(bmc.port), "-U", bmc.user, "-E",
-        *suite, "chassis", "power", verb, IPMI_PASSWORD=bmc.password,
-    )  # fmt: skip
+        "ipmitool",
+        "-I",
+        "lanplus",
+        "-H",
+        bmc.host,
+        "-p",
+        str(bmc.port),
+        "-U",
+        bmc.user,
+        "-E",
+        *suite,
+        "chassis",
+        "power",
+        verb,
+        IPMI_PASSWORD=bmc.password,
+    )
 
 
 async def _ask_redfish(bmc: Bmc, action: str = "", *options: str) -> str:
@@ -61,10 +78,19 @@ async def _ask_redfish(bmc: Bmc, action: str = "", *options: str) -> str:
     # Some BMCs redirect each path to one with a final slash; curl tells no other host the password.
     follow = "-L", "--max-redirs", "3", "--proto-redir", "=https", "--post301", "--post302"
     return await _run(
-        "curl", "-sSfk", "--noproxy", "*", "-m", str(ANSWER_S), "-K", "-", *follow, *options,
+        "curl",
+        "-sSfk",
+        "--noproxy",
+        "*",
+        "-m",
+        str(ANSWER_S),
+        "-K",
+        "-",
+        *follow,
+        *options,
         f"https://{bmc.host}:{bmc.port}{bmc.path}{action}",
         given=f"user = {json.dumps(f'{bmc.user}:{bmc.password}', ensure_ascii=False)}",
-    )  # fmt: skip
+    )
 
 
 async def is_off(bmc: Bmc) -> bool:
@@ -95,9 +121,11 @@ async def switch_off(bmc: Bmc) -> None:
 async def start_sbd(device: str, node: int) -> None:
     """Return when sbd obeys messages to this node, and feeds the watchdog; raises SsiError."""
     environment = os.environ | {
-        "SBD_PACEMAKER": "no", "SBD_SYNC_RESOURCE_STARTUP": "no",
-        "SBD_MOVE_TO_ROOT_CGROUP": "no", "SBD_TIMEOUT_ACTION": "noflush,reboot",
-    }  # fmt: skip
+        "SBD_PACEMAKER": "no",
+        "SBD_SYNC_RESOURCE_STARTUP": "no",
+        "SBD_MOVE_TO_ROOT_CGROUP": "no",
+        "SBD_TIMEOUT_ACTION": "noflush,reboot",
+    }
     for _ in range(SBD_STARTS):
         # No pipe: the daemon would keep a pipe open.
         process = await asyncio.create_subprocess_exec(

@@ -35,10 +35,15 @@ def _publish_settings(machine: Machine, line: str) -> None:
     """Name this machine's devices to ssid, which starts when the file is there."""
     console, disk = CONSOLES.read_text().split()[-1], machine.charter.disk
     settings = {
-        "platform": "machine", "line": line, "interface": network.INTERFACE, "swap": "",
-        "console": "tty1" if console == "tty0" else console, "half": machine.half,
-        "root": disk.root if disk else MIRROR, "token_ms": machine.charter.token_ms,
-    }  # fmt: skip
+        "platform": "machine",
+        "line": line,
+        "interface": network.INTERFACE,
+        "swap": "",
+        "console": "tty1" if console == "tty0" else console,
+        "half": machine.half,
+        "root": disk.root if disk else MIRROR,
+        "token_ms": machine.charter.token_ms,
+    }
     parameters = " ".join(f"ssi.{key}={value}" for key, value in settings.items())
     replace_file(OF_WARDEN, parameters.encode())
 

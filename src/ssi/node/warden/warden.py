@@ -80,10 +80,17 @@ class Warden:
         council = self._council
         fencing = Fencing(council, self._changes, self._sbd)
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(work) for work in (
-                self._listen_to_ssid(), self._listen_to_wardens(), self._watch(), self._join(),
-                self._tend_journals(), fencing.run(),
-            )]  # fmt: skip
+            tasks = [
+                group.create_task(work)
+                for work in (
+                    self._listen_to_ssid(),
+                    self._listen_to_wardens(),
+                    self._watch(),
+                    self._join(),
+                    self._tend_journals(),
+                    fencing.run(),
+                )
+            ]
             if self._lease:
                 tasks.append(group.create_task(self._lease.renew()))
                 tasks.append(group.create_task(self._watch_leases(self._lease)))

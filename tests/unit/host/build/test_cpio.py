@@ -51,8 +51,10 @@ def test_files_come_back(files: dict[str, bytes], tmp_path: Path) -> None:
 def test_directories_links_modes(tmp_path: Path) -> None:
     data = archive(
         cpio.make_file("/a/b/run", lambda: b"#!/bin/sh\n", executable=True),
-        cpio.make_link("/a/link", "b/run"), cpio.make_directory("/a/b"), cpio.make_directory("/a"),
-    )  # fmt: skip
+        cpio.make_link("/a/link", "b/run"),
+        cpio.make_directory("/a/b"),
+        cpio.make_directory("/a"),
+    )
     unpack(data, tmp_path / "out")
     assert (tmp_path / "out/a/link").readlink() == Path("b/run")
     assert stat.S_IMODE((tmp_path / "out/a/b/run").stat().st_mode) == 0o755

@@ -125,7 +125,7 @@ def merge(tmp_path):
         ("a>/tmp b>../../..", "a/x=1 b/y=2 /z=3", {"tmp/x": "1", "y": "2", "z": "3", "a": ">/tmp"}),
         ("usr>/u etc/hosts>/x proc>/etc", "", {"usr": ">u", "etc/hosts": None, "proc": None}),
     ],
-)  # fmt: skip
+)
 def test_layers(merge, lower, upper, wanted):
     found = merge(make_image(make_tar("etc/", *lower.split()), make_tar(*upper.split())))
     assert {name: found.get(name) for name in wanted} == wanted
@@ -218,7 +218,7 @@ REFUSED = {
     "loop": (make_tar("etc>etc", "etc/x"), "loop"),
     "nested": (make_tar("rootfs/etc/x"), "in the directory 'rootfs'"),
     "no system": (make_tar("photo.jpg"), "no root of a Linux"),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("case", REFUSED)

@@ -64,11 +64,24 @@ def test_log_messages_are_appended(place: ClusterPlace) -> None:
     assert lines[2].time_us <= now_us()
 
 
-@pytest.mark.parametrize("wrong", [
-    {"time": -1}, {"time": 1.5}, {"time": 2**61}, {"view": "1"}, {"view": -1}, {"view": 10**15},
-    {"source": ""}, {"source": "A"}, {"source": "a b"}, {"source": "x" * 17}, {"source": "é"},
-    {"text": None}, {"text": 1},
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"time": -1},
+        {"time": 1.5},
+        {"time": 2**61},
+        {"view": "1"},
+        {"view": -1},
+        {"view": 10**15},
+        {"source": ""},
+        {"source": "A"},
+        {"source": "a b"},
+        {"source": "x" * 17},
+        {"source": "é"},
+        {"text": None},
+        {"text": 1},
+    ],
+)
 def test_invalid_log_messages_are_refused(place: ClusterPlace, wrong: dict[str, object]) -> None:
     with pytest.raises(ProtocolError):
         send_log(place, 3, **wrong)
@@ -170,10 +183,18 @@ def test_choice_of_the_cluster(place: ClusterPlace) -> None:
     assert choose_logs(10001) == place
 
 
-@pytest.mark.parametrize(("text", "time_s"), [
-    ("90s", 910), ("10m", 400), ("0d", 1000), ("1970-01-01T00:01", 60),
-    ("1970-01-01T00:00:01.5Z", 1.5), ("1970-01-01 01:00+01:00", 0), ("1970-01-02", 86400),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("text", "time_s"),
+    [
+        ("90s", 910),
+        ("10m", 400),
+        ("0d", 1000),
+        ("1970-01-01T00:01", 60),
+        ("1970-01-01T00:00:01.5Z", 1.5),
+        ("1970-01-01 01:00+01:00", 0),
+        ("1970-01-02", 86400),
+    ],
+)
 def test_since(text: str, time_s: float) -> None:
     assert parse_since(text, 1000.0) == time_s * 1_000_000
 

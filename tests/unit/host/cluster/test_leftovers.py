@@ -116,8 +116,9 @@ def test_a_kernel_that_has_the_root_open_is_found_without_any_run_time_file() ->
     script = "import sys, time; f = open(sys.argv[1][6:]); print(flush=True); time.sleep(600)"
     kernel = subprocess.Popen(
         [sys.executable, "-c", script, f"ubd0c={PLACE.root}"],
-        start_new_session=True, stdout=subprocess.PIPE,
-    )  # fmt: skip
+        start_new_session=True,
+        stdout=subprocess.PIPE,
+    )
     assert kernel.stdout is not None
     try:
         kernel.stdout.readline()

@@ -13,9 +13,7 @@ from ssi.common.textfile import parse_users
 from ssi.common.wire import encode
 from ssi.host.cluster.processes import Process, parse_processes
 
-GOOD = {
-    "pid": 65537, "ppid": 1, "uid": 1001, "state": "S", "time_s": 61.5, "command": "sleep 9",
-}  # fmt: skip
+GOOD = {"pid": 65537, "ppid": 1, "uid": 1001, "state": "S", "time_s": 61.5, "command": "sleep 9"}
 
 
 def test_reads_a_table() -> None:
@@ -28,9 +26,9 @@ def test_reads_a_table() -> None:
 
 
 @pytest.mark.parametrize(
-    "wrong", [{"pid": 0}, {"ppid": None}, {"uid": "root"}, {"state": 5}, {"time_s": "1"},
-              {"command": None}],
-)  # fmt: skip
+    "wrong",
+    [{"pid": 0}, {"ppid": None}, {"uid": "root"}, {"state": 5}, {"time_s": "1"}, {"command": None}],
+)
 def test_refuses(wrong: dict[str, object]) -> None:
     with pytest.raises(ProtocolError):
         parse_processes(encode({**GOOD, **wrong}), 1, {})

@@ -36,11 +36,17 @@ def run(*numbers: int) -> None:
 
 
 specs = st.builds(
-    ClusterSpec, id=st.integers(FIRST_ID, LAST_ID),
-    kernel=st.just(Path("/a b/linux")), ramdisk=st.just(Path("/ramdisk")), root_source=st.text(),
-    memory_mib=st.integers(1), swap_mib=st.integers(1), token_ms=st.integers(1),
-    publish=st.lists(st.text()).map(tuple), addresses=st.lists(st.text(), min_size=1).map(tuple),
-)  # fmt: skip
+    ClusterSpec,
+    id=st.integers(FIRST_ID, LAST_ID),
+    kernel=st.just(Path("/a b/linux")),
+    ramdisk=st.just(Path("/ramdisk")),
+    root_source=st.text(),
+    memory_mib=st.integers(1),
+    swap_mib=st.integers(1),
+    token_ms=st.integers(1),
+    publish=st.lists(st.text()).map(tuple),
+    addresses=st.lists(st.text(), min_size=1).map(tuple),
+)
 
 
 @given(specs)

@@ -37,13 +37,16 @@ def watch_third(look, joiners=()):
     raise AssertionError
 
 
-@pytest.mark.parametrize(("look", "after_s", "why"), [
-    (lambda _: IDLE, 3, "hung"),
-    (lambda now: Activity(Doing.RUNNABLE, now), 3, "hung"),
-    (lambda now: Activity(Doing.RUNNABLE, now / 4), 12, "hung"),
-    (lambda now: Activity(Doing.RUNNABLE, now / 100), 30, "did not run"),
-    (lambda _: Activity(Doing.HELD, 7), 30, "did not run"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("look", "after_s", "why"),
+    [
+        (lambda _: IDLE, 3, "hung"),
+        (lambda now: Activity(Doing.RUNNABLE, now), 3, "hung"),
+        (lambda now: Activity(Doing.RUNNABLE, now / 4), 12, "hung"),
+        (lambda now: Activity(Doing.RUNNABLE, now / 100), 30, "did not run"),
+        (lambda _: Activity(Doing.HELD, 7), 30, "did not run"),
+    ],
+)
 def test_only_the_time_in_which_a_node_ran_counts(look, after_s, why):
     at_s, decision = watch_third(look)
     assert (at_s, decision.node) == (after_s, 3)
@@ -116,10 +119,17 @@ def test_the_largest_side_of_a_split_lives(labels, chance):
     assert living == max(side_of.values(), key=lambda side: (len(side), -min(side)))
 
 
-@pytest.mark.parametrize(("kernel", "process", "doing"), [
-    ("S", "S", Doing.IDLE), ("S", "t", Doing.IDLE), ("S", "R", Doing.RUNNABLE),
-    ("T", "T", Doing.HELD), ("t", "S", Doing.HELD), ("S", "D", Doing.HELD),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("kernel", "process", "doing"),
+    [
+        ("S", "S", Doing.IDLE),
+        ("S", "t", Doing.IDLE),
+        ("S", "R", Doing.RUNNABLE),
+        ("T", "T", Doing.HELD),
+        ("t", "S", Doing.HELD),
+        ("S", "D", Doing.HELD),
+    ],
+)
 def test_a_node_does_what_its_processes_do(kernel, process, doing):
     stats = {7: [kernel, *"0" * 40], 8: [process, *"0" * 40]}
     assert sum_up(7, stats) == Activity(doing, 0)

@@ -42,17 +42,35 @@ def test_json_round_trip(links: dict[tuple[int, int], LinkFault], nodes: set[int
 @pytest.mark.parametrize(
     "body",
     [
-        None, [], {}, {"groups": []}, {"groups": [], "links": [], "more": 1},
-        {"groups": 1, "links": []}, {"groups": [1], "links": []}, {"groups": [[0]], "links": []},
-        {"groups": [[128]], "links": []}, {"groups": [[True]], "links": []},
-        {"groups": [[]], "links": []}, {"groups": [[1], [1]], "links": []},
-        *({"groups": [], "links": [{"drop_ppm": 0, "delay_us": 0, "jitter_us": 0} | link]}
-          for link in ({}, {"pair": [1]}, {"pair": [1, 1]}, {"pair": [0, 1]}, {"pair": [1, 128]},
-                       {"pair": [1, 2], "drop_ppm": -1}, {"pair": [1, 2], "drop_ppm": 1_000_001},
-                       {"pair": [1, 2], "drop_ppm": "1"}, {"pair": [1, 2], "delay_us": 1e9},
-                       {"pair": [1, 2], "what": 1})),
+        None,
+        [],
+        {},
+        {"groups": []},
+        {"groups": [], "links": [], "more": 1},
+        {"groups": 1, "links": []},
+        {"groups": [1], "links": []},
+        {"groups": [[0]], "links": []},
+        {"groups": [[128]], "links": []},
+        {"groups": [[True]], "links": []},
+        {"groups": [[]], "links": []},
+        {"groups": [[1], [1]], "links": []},
+        *(
+            {"groups": [], "links": [{"drop_ppm": 0, "delay_us": 0, "jitter_us": 0} | link]}
+            for link in (
+                {},
+                {"pair": [1]},
+                {"pair": [1, 1]},
+                {"pair": [0, 1]},
+                {"pair": [1, 128]},
+                {"pair": [1, 2], "drop_ppm": -1},
+                {"pair": [1, 2], "drop_ppm": 1_000_001},
+                {"pair": [1, 2], "drop_ppm": "1"},
+                {"pair": [1, 2], "delay_us": 1e9},
+                {"pair": [1, 2], "what": 1},
+            )
+        ),
     ],
-)  # fmt: skip
+)
 def test_json_refuses(body: object) -> None:
     with pytest.raises(ProtocolError):
         Faults.from_json(body)
@@ -82,12 +100,30 @@ def test_what_is_typed_is_what_is_shown(lines: list[str], shown: list[str]) -> N
 @pytest.mark.parametrize(
     "line",
     [
-        "", "cut 1", "partition", "partition x", "partition 1,2 2", "partition 0", "heal 1",
-        "drop", "drop 10%", "drop 1 10%", "drop 1 1 10%", "drop 1 2 101%", "drop 1 2 -1",
-        "drop all x", "drop 1 128 1", "drop 1 2 3 4", "delay all", "delay all 61s", "delay all 5m",
-        "delay all ±5", "delay all 5±", "delay 1 2 five",
+        "",
+        "cut 1",
+        "partition",
+        "partition x",
+        "partition 1,2 2",
+        "partition 0",
+        "heal 1",
+        "drop",
+        "drop 10%",
+        "drop 1 10%",
+        "drop 1 1 10%",
+        "drop 1 2 101%",
+        "drop 1 2 -1",
+        "drop all x",
+        "drop 1 128 1",
+        "drop 1 2 3 4",
+        "delay all",
+        "delay all 61s",
+        "delay all 5m",
+        "delay all ±5",
+        "delay all 5±",
+        "delay 1 2 five",
     ],
-)  # fmt: skip
+)
 def test_refuses(line: str) -> None:
     with pytest.raises(UsageError):
         parse_faults(line.split(), Faults())

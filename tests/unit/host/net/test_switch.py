@@ -482,9 +482,14 @@ async def plug_way(switch: Switch, number: int) -> socket.socket:
 
 
 def packet(
-    to: bytes, sender: bytes, *, source: str = ADDRESS, target: str = "10.0.0.1",
-    protocol: int = TCP, ports: tuple[int, int] = (80, 1234),
-) -> bytes:  # fmt: skip
+    to: bytes,
+    sender: bytes,
+    *,
+    source: str = ADDRESS,
+    target: str = "10.0.0.1",
+    protocol: int = TCP,
+    ports: tuple[int, int] = (80, 1234),
+) -> bytes:
     """Return a frame with so much of an IP packet as the switch reads."""
     head = struct.pack(">9xB2x4s4s", protocol, socket.inet_aton(source), socket.inet_aton(target))
     return to + sender + b"\x08\x00" + b"\x45" + head[1:] + struct.pack(">HH", *ports)
@@ -598,9 +603,13 @@ def test_only_answers_reach_the_hosts_own_udp_ports() -> None:
                 )
                 await takes(way, wires[1], answer)  # which does not lead to the host
                 question = packet(
-                    mac(1), CLUSTER_GATEWAY, source=HOST, target=ADDRESS, protocol=UDP,
+                    mac(1),
+                    CLUSTER_GATEWAY,
+                    source=HOST,
+                    target=ADDRESS,
+                    protocol=UDP,
                     ports=(4000, 53),
-                )  # fmt: skip
+                )
                 await send(published, framed(question))
                 assert await receive(wires[1]) == question
                 await takes(published, wires[1], answer)

@@ -17,10 +17,16 @@ from ssi.host.uml.cmdline import NodeSpec, NodeWires, uml_argv
 from ssi.host.uml.notify import HEADER, MAGIC, Kind, Notification, NotifySocket, parse_notification
 
 SPEC = NodeSpec(
-    node=11, kernel=Path("/k/linux"), ramdisk=Path("/k/ramdisk"), root=Path("/s/root.img"),
-    swap=Path("/s/swap_11"), memory_mib=160, umid="n11-7-1", uml_dir=Path("/r/uml"),
+    node=11,
+    kernel=Path("/k/linux"),
+    ramdisk=Path("/k/ramdisk"),
+    root=Path("/s/root.img"),
+    swap=Path("/s/swap_11"),
+    memory_mib=160,
+    umid="n11-7-1",
+    uml_dir=Path("/r/uml"),
     extra=("ssi.token_ms=1000",),
-)  # fmt: skip
+)
 WIRES = NodeWires(
     console=(5, 8), line=6, fence=9, streams=10, network=7, notify=Path("/r/uml/n11.notify")
 )
@@ -28,15 +34,29 @@ WIRES = NodeWires(
 
 def test_the_command_line_describes_the_node() -> None:
     assert uml_argv(SPEC, WIRES) == [
-        "/k/linux", "mem=160M", "umid=n11-7-1", "uml_dir=/r/uml", "initrd=/k/ramdisk",
-        "ubd0c=/s/root.img", "ubd1=/s/swap_11",
+        "/k/linux",
+        "mem=160M",
+        "umid=n11-7-1",
+        "uml_dir=/r/uml",
+        "initrd=/k/ramdisk",
+        "ubd0c=/s/root.img",
+        "ubd1=/s/swap_11",
         "vec0:transport=fd,fd=7,depth=64,gro=0,mtu=32000,mac=02:00:00:00:00:0b",
-        "con=null", "con0=fd:5,fd:8", "ssl=null", "ssl0=fd:6", "ssl1=fd:9",
+        "con=null",
+        "con0=fd:5,fd:8",
+        "ssl=null",
+        "ssl0=fd:6",
+        "ssl1=fd:9",
         "ssl2=fd:10",
         "mconsole=notify:/r/uml/n11.notify",
-        "seccomp=on", "panic=-1", "noreboot", "quiet",
-        "lpj=30000000", "ssi.node=11", "ssi.token_ms=1000",
-    ]  # fmt: skip
+        "seccomp=on",
+        "panic=-1",
+        "noreboot",
+        "quiet",
+        "lpj=30000000",
+        "ssi.node=11",
+        "ssi.token_ms=1000",
+    ]
 
 
 def test_a_guarded_node_runs_its_processes_under_ptrace() -> None:
@@ -57,9 +77,14 @@ def test_reads_a_notification(kind: Kind) -> None:
 
 @pytest.mark.parametrize(
     "datagram",
-    [b"", b"x" * 15, HEADER.pack(0, 2, 1, 0), HEADER.pack(MAGIC, 2, 9, 0),
-     HEADER.pack(MAGIC, 2, -1, 0)],
-)  # fmt: skip
+    [
+        b"",
+        b"x" * 15,
+        HEADER.pack(0, 2, 1, 0),
+        HEADER.pack(MAGIC, 2, 9, 0),
+        HEADER.pack(MAGIC, 2, -1, 0),
+    ],
+)
 def test_invalid_notifications_are_refused(datagram: bytes) -> None:
     assert parse_notification(datagram) is None
 

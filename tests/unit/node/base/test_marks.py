@@ -30,8 +30,16 @@ CHILD = "import os, resource, sys; print(resource.getrlimit(resource.RLIMIT_RTTI
 LINEAGE = number_lineage("test", os.getpid())
 
 
-@given(st.builds(Mark, st.integers(0, MAX_LINEAGE), st.integers(1, MAX_NODE), st.booleans(),
-                 st.booleans(), st.booleans()))  # fmt: skip
+@given(
+    st.builds(
+        Mark,
+        st.integers(0, MAX_LINEAGE),
+        st.integers(1, MAX_NODE),
+        st.booleans(),
+        st.booleans(),
+        st.booleans(),
+    )
+)
 def test_a_limit_holds_a_whole_mark(mark: Mark) -> None:
     assert Mark.from_limit(mark.limit) == mark
 

@@ -22,9 +22,18 @@ def test_has_defaults() -> None:
 
 
 @pytest.mark.parametrize(
-    "cmdline", ["", "quiet", "node=5", "ssi.node=0", "ssi.node=128", "ssi.node=", "ssi.node=x",
-                "ssi.node=1 ssi.colour=red"],
-)  # fmt: skip
+    "cmdline",
+    [
+        "",
+        "quiet",
+        "node=5",
+        "ssi.node=0",
+        "ssi.node=128",
+        "ssi.node=",
+        "ssi.node=x",
+        "ssi.node=1 ssi.colour=red",
+    ],
+)
 def test_refuses(cmdline: str) -> None:
     with pytest.raises(UsageError):
         parse_settings(cmdline)

@@ -12,9 +12,18 @@ from ssi.node.porter.frames import SIZE, Frame, Kind, Operation, Peer, Type, pac
 
 def test_a_frame_is_read_as_it_was_packed() -> None:
     frame = Frame(
-        Type.CALL, Kind.FIFO, Operation.WRITE, 3, owner=0xABCDEF01, value=7, id=2**64 - 1,
-        end=2**40, result=-5, size=9, data=b"word",
-    )  # fmt: skip
+        Type.CALL,
+        Kind.FIFO,
+        Operation.WRITE,
+        3,
+        owner=0xABCDEF01,
+        value=7,
+        id=2**64 - 1,
+        end=2**40,
+        result=-5,
+        size=9,
+        data=b"word",
+    )
     packet = frame.pack()
     assert len(packet) == SIZE + 4 == 52
     assert Frame.unpack(packet) == frame

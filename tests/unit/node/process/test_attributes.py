@@ -52,9 +52,15 @@ def test_limits_are_for_who_is_the_same_in_all() -> None:
 
 @pytest.mark.parametrize(
     ("old", "new", "raises"),
-    [((1, 5), (1, 5), False), ((1, 5), (5, 5), False), ((1, 5), (1, 6), True),
-     ((1, 5), (1, -1), True), ((-1, -1), (1, 5), False), ((-1, -1), (-1, -1), False)],
-)  # fmt: skip
+    [
+        ((1, 5), (1, 5), False),
+        ((1, 5), (5, 5), False),
+        ((1, 5), (1, 6), True),
+        ((1, 5), (1, -1), True),
+        ((-1, -1), (1, 5), False),
+        ((-1, -1), (-1, -1), False),
+    ],
+)
 def test_hard_limits(old: tuple[int, int], new: tuple[int, int], *, raises: bool) -> None:
     assert raises_hard(old, new) == raises
 
@@ -97,9 +103,16 @@ def test_priorities_of_input_and_output() -> None:
 
 @pytest.mark.parametrize(
     ("size", "tail", "known"),
-    [(0, b"", 48), (48, b"", 48), (56, b"", 56), (4096, b"", 56), (4096, b"\1", None),
-     (47, b"", None), (4097, b"", None)],
-)  # fmt: skip
+    [
+        (0, b"", 48),
+        (48, b"", 48),
+        (56, b"", 56),
+        (4096, b"", 56),
+        (4096, b"\1", None),
+        (47, b"", None),
+        (4097, b"", None),
+    ],
+)
 def test_attributes_have_a_size_of_their_own(size: int, tail: bytes, known: int | None) -> None:
     given = size.to_bytes(4, "little") + bytes(range(52)) + tail
     read = read_attributes(lambda length: given.ljust(5000, b"\0")[:length])
@@ -119,10 +132,21 @@ def test_an_attempt_survives_the_wire() -> None:
 
 @pytest.mark.parametrize(
     "wrong",
-    [{"name": "kill"}, {"name": None}, {"pid": 0}, {"pid": -5}, {"value": -1}, {"value": 2**32},
-     {"flags": -1}, {"given": "AAAA"}, {"given": None}, {"takes": 1}, {"caller": {}},
-     {"name": "sched_setaffinity", "value": 3}],
-)  # fmt: skip
+    [
+        {"name": "kill"},
+        {"name": None},
+        {"pid": 0},
+        {"pid": -5},
+        {"value": -1},
+        {"value": 2**32},
+        {"flags": -1},
+        {"given": "AAAA"},
+        {"given": None},
+        {"takes": 1},
+        {"caller": {}},
+        {"name": "sched_setaffinity", "value": 3},
+    ],
+)
 def test_refuses(wrong: dict[str, object]) -> None:
     with pytest.raises(ProtocolError):
         wire.load(Attempt, {**wire.decode(wire.encode(GOOD)), **wrong})

@@ -31,8 +31,10 @@ def test_only_files_may_have_to_be_waited_for(monkeypatch: pytest.MonkeyPatch) -
         first, *rest = describe(own, opened)
         assert first.path == "/dev/null"
         assert [(one.fd, one.flags, one.same_as) for one in rest] == [
-            (pipe[0], os.O_RDONLY, -1), (pipe[1], os.O_WRONLY, -1), (twin, os.O_WRONLY, pipe[1]),
-        ]  # fmt: skip
+            (pipe[0], os.O_RDONLY, -1),
+            (pipe[1], os.O_WRONLY, -1),
+            (twin, os.O_WRONLY, pipe[1]),
+        ]
         assert {(one.path, one.pipe.inode) for one in rest} == {("", os.fstat(twin).st_ino)}
         for fd in (*pipe, twin, *calm._held.values()):
             os.close(fd)

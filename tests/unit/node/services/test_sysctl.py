@@ -15,17 +15,20 @@ def test_files_are_read_by_name_and_etc_hides_a_packages_file():
         "/usr/lib/sysctl.d": ["50.conf", "20.conf"],
     }
     assert order_files(names) == [
-        "/etc/sysctl.d/10.conf", "/usr/lib/sysctl.d/20.conf", "/etc/sysctl.d/50.conf",
+        "/etc/sysctl.d/10.conf",
+        "/usr/lib/sysctl.d/20.conf",
+        "/etc/sysctl.d/50.conf",
         "/etc/sysctl.conf",
-    ]  # fmt: skip
+    ]
 
 
 def test_syntax():
     text = "# a\n ; b\n-a.b/1.c = 1 2 \n/a/b.1/c=x=y\nnonsense\na/../../b=1\n=1\n"
     settings, errors = parse_settings("f", text)
     assert [(one.key, one.value, one.may_fail) for one in settings] == [
-        ("a/b.1/c", "1 2", True), ("a/b.1/c", "x=y", False),
-    ]  # fmt: skip
+        ("a/b.1/c", "1 2", True),
+        ("a/b.1/c", "x=y", False),
+    ]
     assert errors == [f"f, line {number}: expected KEY = VALUE" for number in (5, 6, 7)]
 
 

@@ -340,9 +340,13 @@ def test_the_new_process_is_as_its_wishes_say(path: Path) -> None:
         limits = [resource.getrlimit(number) for number in range(16)]
         limits[resource.RLIMIT_NOFILE] = (50, 60)
         said, _ = await run_shell(
-            launcher, "ulimit -n; exec cat /proc/self/status", limits=limits, ignored=1 << 1,
-            blocked=1 << 9, no_new_privileges=True,
-        )  # fmt: skip
+            launcher,
+            "ulimit -n; exec cat /proc/self/status",
+            limits=limits,
+            ignored=1 << 1,
+            blocked=1 << 9,
+            no_new_privileges=True,
+        )
         first, *lines = said.splitlines()
         fields = {key: value.strip() for key, _, value in (line.partition(":") for line in lines)}
         assert first == "50"

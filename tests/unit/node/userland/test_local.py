@@ -75,10 +75,12 @@ def test_a_peer_with_many_groups(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(
     ("name", "status", "error"),
-    [("fail", 69, "fail: node2 was lost\nfail: hint: look for it\n"),
-     ("nothing", 127, "nothing: the node daemon knows no such command\n"),
-     ("", 127, ": the node daemon knows no such command\n")],
-)  # fmt: skip
+    [
+        ("fail", 69, "fail: node2 was lost\nfail: hint: look for it\n"),
+        ("nothing", 127, "nothing: the node daemon knows no such command\n"),
+        ("", 127, ": the node daemon knows no such command\n"),
+    ],
+)
 def test_failures(running: Serving, name: str, status: int, error: str) -> None:
     assert running.ask(name) == (status, "", error)
 
@@ -154,9 +156,17 @@ def test_signals_and_input_can_be_taken_apart() -> None:
 
 @pytest.mark.parametrize(
     ("kind", "data"),
-    [(0, b""), (1, b""), (2, b"x"), (3, b"x"), (4, b""), (4, bytes(4)), (4, b"\xff\xff\0\0"),
-     (9, b"")],
-)  # fmt: skip
+    [
+        (0, b""),
+        (1, b""),
+        (2, b"x"),
+        (3, b"x"),
+        (4, b""),
+        (4, bytes(4)),
+        (4, b"\xff\xff\0\0"),
+        (9, b""),
+    ],
+)
 def test_frames_that_are_refused(running: Serving, kind: int, data: bytes) -> None:
     with pytest.raises(ProtocolError):
         Inbox().put(kind, data)
@@ -218,9 +228,16 @@ GOOD = frames.encode_call(["tell"])
 
 @pytest.mark.parametrize(
     "data",
-    [b"", b"\0", GOOD[:-1], b"\xff\xff\xff\xff", frames.LENGTH.pack(20) + b"x" * 20,
-     b"GET / HTTP/1.1\r\n\r\n", frames.LENGTH.pack(frames.MAX_REQUEST + 1)],
-)  # fmt: skip
+    [
+        b"",
+        b"\0",
+        GOOD[:-1],
+        b"\xff\xff\xff\xff",
+        frames.LENGTH.pack(20) + b"x" * 20,
+        b"GET / HTTP/1.1\r\n\r\n",
+        frames.LENGTH.pack(frames.MAX_REQUEST + 1),
+    ],
+)
 def test_what_is_no_request_is_closed(running: Serving, data: bytes) -> None:
     with running.connect() as line:
         line.sendall(data)

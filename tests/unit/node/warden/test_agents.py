@@ -58,8 +58,13 @@ class Redirecting(http.server.BaseHTTPRequestHandler):
         is_known = self.path.endswith("/")
         if is_known and b"ForceOff" in order and self.command == "POST":
             self.server.power = "Off"
-        self.send_response(401 if "Authorization" not in self.headers else
-                           200 if is_known else self.server.redirect)  # fmt: skip
+        self.send_response(
+            401
+            if "Authorization" not in self.headers
+            else 200
+            if is_known
+            else self.server.redirect
+        )
         self.send_header("Location", f"{self.path}/")
         body = json.dumps({"PowerState": self.server.power}).encode() * is_known
         self.send_header("Content-Length", str(len(body)))

@@ -48,16 +48,20 @@ def test_a_machine_may_stand_still_until_its_watchdog_fires(watchdog_s, after_s)
     assert time_verdict(make(1, 2), 2, lambda _: False, watchdog_s) == after_s
 
 
-@pytest.mark.parametrize(("runs", "after_s"), [
-    (lambda _: True, 4), (lambda now: now % 1 == 0, 4), (lambda now: now >= 10, 13.5),
-], ids=["it reports", "it renews its lease", "it wakes up"])  # fmt: skip
+@pytest.mark.parametrize(
+    ("runs", "after_s"),
+    [(lambda _: True, 4), (lambda now: now % 1 == 0, 4), (lambda now: now >= 10, 13.5)],
+    ids=["it reports", "it renews its lease", "it wakes up"],
+)
 def test_a_machine_that_runs_must_answer(runs, after_s):
     assert time_verdict(make(1, 2), 2, runs) == after_s
 
 
-@pytest.mark.parametrize(("own", "count", "joiners", "missed", "after_s"), [
-    (2, 2, (), 1, 17), (2, 3, (), 1, 4), (1, 2, {1}, 2, 17), (2, 2, {1}, 1, 4),
-], ids=["the other half", "a majority", "a joiner", "the only voter"])  # fmt: skip
+@pytest.mark.parametrize(
+    ("own", "count", "joiners", "missed", "after_s"),
+    [(2, 2, (), 1, 17), (2, 3, (), 1, 4), (1, 2, {1}, 2, 17), (2, 2, {1}, 1, 4)],
+    ids=["the other half", "a majority", "a joiner", "the only voter"],
+)
 def test_only_the_side_with_the_first_turn_is_quick(own, count, joiners, missed, after_s):
     assert time_verdict(make(own, count, joiners), missed, lambda _: True) == after_s
 

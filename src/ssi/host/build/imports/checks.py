@@ -17,9 +17,16 @@ RESERVED = JOURNALS * (JOURNAL_MIB + 1) + 16 << 20
 
 OURS = "x86_64"
 MACHINES = {
-    3: "i386", 8: "mips", 21: "ppc64", 22: "s390x", 40: "arm", 62: OURS, 183: "arm64 (aarch64)",
-    243: "riscv", 258: "loong64",
-}  # fmt: skip
+    3: "i386",
+    8: "mips",
+    21: "ppc64",
+    22: "s390x",
+    40: "arm",
+    62: OURS,
+    183: "arm64 (aarch64)",
+    243: "riscv",
+    258: "loong64",
+}
 TOPS = "bin", "etc", "usr"
 
 

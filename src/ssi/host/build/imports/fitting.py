@@ -25,16 +25,39 @@ from ssi.host.build.imports.tree import File, Tree
 from ssi.host.disk import is_root_image
 
 OF_ONE_MACHINE = (
-    "systemd-*", "networking", "NetworkManager", "ModemManager", "wpa_supplicant", "dhcpcd",
-    "nftables", "grub-common", "e2scrub_reap", "console-setup*", "mdadm*", "corosync", "dlm", "sbd",
-    "ipmievd", "openipmi", "open-iscsi", "iscsid", "multipath*", "watchdog", "network",
-)  # fmt: skip
+    "systemd-*",
+    "networking",
+    "NetworkManager",
+    "ModemManager",
+    "wpa_supplicant",
+    "dhcpcd",
+    "nftables",
+    "grub-common",
+    "e2scrub_reap",
+    "console-setup*",
+    "mdadm*",
+    "corosync",
+    "dlm",
+    "sbd",
+    "ipmievd",
+    "openipmi",
+    "open-iscsi",
+    "iscsid",
+    "multipath*",
+    "watchdog",
+    "network",
+)
 """Services that would disturb the ramdisk's devices and daemons."""
 
 REPLACED = (
-    *OF_KERNEL, "run", "devfs", ".dockerenv", "etc/hostname", "usr/lib/ssi/src",
+    *OF_KERNEL,
+    "run",
+    "devfs",
+    ".dockerenv",
+    "etc/hostname",
+    "usr/lib/ssi/src",
     "usr/lib/ssi/tools",
-)  # fmt: skip
+)
 
 USED = (
     "bin",

@@ -71,10 +71,11 @@ def _name_platform(table: dict[str, Any]) -> str:
 def _describe(archive: Tree, configuration: str, layers: list[str]) -> Image:
     table = _read_json(archive, configuration)
     return Image(
-        _name_platform(table), tuple(map(str, layers)),
+        _name_platform(table),
+        tuple(map(str, layers)),
         tuple(map(str, table.get("rootfs", {}).get("diff_ids") or ())),
         tuple(map(str, (table.get("config") or {}).get("Env") or ())),
-    )  # fmt: skip
+    )
 
 
 def _list_images(archive: Tree, name: str) -> Iterator[Image]:

@@ -30,11 +30,13 @@ XATTR = "SCHILY.xattr."
 OF_KERNEL = "dev", "proc", "sys"
 
 _UNPACKERS: dict[bytes, Callable[[Any], Any]] = {
-    b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open,
+    b"\x1f\x8b": gzip.open,
+    b"BZh": bz2.open,
+    b"\xfd7zXZ": lzma.open,
     b"\x28\xb5\x2f\xfd": lambda raw: zstandard.ZstdDecompressor().stream_reader(
         raw, read_across_frames=True
     ),
-}  # fmt: skip
+}
 _DAMAGE = tarfile.TarError, EOFError, zlib.error, lzma.LZMAError, zstandard.ZstdError, ValueError
 
 
@@ -112,9 +114,13 @@ class Spool:
         return file
 
     def read_tar(
-        self, source: io.BufferedReader[Any], admit: Callable[[tarfile.TarInfo], None],
-        *, needs_end: bool = True, may_be_empty: bool = True,
-    ) -> tuple[list[File], str]:  # fmt: skip
+        self,
+        source: io.BufferedReader[Any],
+        admit: Callable[[tarfile.TarInfo], None],
+        *,
+        needs_end: bool = True,
+        may_be_empty: bool = True,
+    ) -> tuple[list[File], str]:
         """Return the files of a tar, which may be compressed, and the plain tar's digest.
 
         `admit` sees each file before its data is read, and may raise an error.

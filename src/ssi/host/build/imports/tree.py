@@ -116,9 +116,11 @@ class Tree:
         found: list[list[str]] = [[]]
         for part in _split(pattern):
             found = [
-                [*path, name] for path in found if (entry := self._look(self._resolve(path)))
+                [*path, name]
+                for path in found
+                if (entry := self._look(self._resolve(path)))
                 for name in fnmatch.filter(entry.children, part)
-            ]  # fmt: skip
+            ]
         return ["/".join(path) for path in found]
 
     def add(self, file: File) -> None:

@@ -53,9 +53,14 @@ class Ics:
     """This ssid's ICS endpoint. A node calls itself by the same rules, without a connection."""
 
     def __init__(
-        self, node: int, cluster: str, boot: str, *,
-        endpoints: Endpoints | None = None, secure: MakeSecurity = make_security,
-    ) -> None:  # fmt: skip
+        self,
+        node: int,
+        cluster: str,
+        boot: str,
+        *,
+        endpoints: Endpoints | None = None,
+        secure: MakeSecurity = make_security,
+    ) -> None:
         self.node = node
         self._endpoints = endpoints or Endpoints()
         self._secure = secure

@@ -46,9 +46,10 @@ class Keepalive(Record):
         if not group:
             return ()
         return tuple(
-            other for other in self.slots
+            other
+            for other in self.slots
             if other.number != slot.number and self.program_of(other).group == group
-        )  # fmt: skip
+        )
 
     # -- slots -----------------------------------------------------------------------------------
 
@@ -196,11 +197,15 @@ class Started(Operation[Keepalive], kind="started"):
         slot = _find_held(now, self.run)
         if slot is None:
             return now
-        return now.put(dataclasses.replace(
-            slot, state=slot.state if slot.state in ENDS else self.state, pid=self.pid,
-            start_time=self.start_time,
-            started=slot.started if slot.pid and slot.started else self.time,
-        ))  # fmt: skip
+        return now.put(
+            dataclasses.replace(
+                slot,
+                state=slot.state if slot.state in ENDS else self.state,
+                pid=self.pid,
+                start_time=self.start_time,
+                started=slot.started if slot.pid and slot.started else self.time,
+            )
+        )
 
 
 class Ended(Operation[Keepalive], kind="ended"):
@@ -241,9 +246,10 @@ class Drop(Operation[Keepalive], kind="drop"):
     def apply(self, now: Keepalive, view: View) -> Keepalive:
         # A program that runs on each node is deregistered as a whole.
         whole = {
-            slot.program for slot in now.slots
+            slot.program
+            for slot in now.slots
             if slot.number in self.slots and now.program_of(slot).spread is Spread.EACH
-        }  # fmt: skip
+        }
         numbers = self.slots | {slot.number for slot in now.slots if slot.program in whole}
         held = {slot.number for slot in now.slots if self.kill and slot.is_held(view)} & numbers
         return now.order(held, view, SlotState.LEAVING, None).remove(numbers - held)
@@ -262,9 +268,11 @@ class Clear(Operation[Keepalive], kind="clear"):
         for slot in now.slots:
             if slot.number in self.slots or (slot.number in mates and slot.state is SlotState.DOWN):
                 state = SlotState.START if slot.state is SlotState.DOWN else slot.state
-                cleared = cleared.put(dataclasses.replace(
-                    slot, state=state, errors=0, first_died=0.0, wait_until=0.0, rejected=()
-                ))  # fmt: skip
+                cleared = cleared.put(
+                    dataclasses.replace(
+                        slot, state=state, errors=0, first_died=0.0, wait_until=0.0, rejected=()
+                    )
+                )
         return cleared.order(self.slots if self.kill else (), view, SlotState.SHUTDOWN, None)
 
 
@@ -318,7 +326,10 @@ def _judge(slot: Slot, program: Program, status: int, time: float) -> Slot:
     too_many = errors >= program.max_errors
     refused = (*(node for node in slot.rejected if node != slot.node), slot.node)
     return dataclasses.replace(
-        slot, errors=errors, first_died=time if anew else slot.first_died, last_died=time,
+        slot,
+        errors=errors,
+        first_died=time if anew else slot.first_died,
+        last_died=time,
         state=SlotState.DOWN if too_many or status == program.down else SlotState.DEAD,
         rejected=refused if status == program.reject else (),
-    )  # fmt: skip
+    )

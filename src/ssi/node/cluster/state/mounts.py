@@ -115,9 +115,10 @@ class RemoveMount(Operation[Mounts], kind="remove"):
     def apply(self, now: Mounts, _: View) -> Mounts:
         unmounted = [*now.unmounted.items(), (self.target, self.flags)][-MAX_MOUNTS:]
         return Mounts(
-            tuple(one for one in now.table if one.target != self.target), dict(unmounted),
+            tuple(one for one in now.table if one.target != self.target),
+            dict(unmounted),
             tuple(one for one in now.disks if one.mount.target != self.target),
-        )  # fmt: skip
+        )
 
 
 class AddDisk(Operation[Mounts], kind="add-disk"):

@@ -45,12 +45,15 @@ class Table(enum.StrEnum):
 
 _FILE = r"[0-9a-f]{1,2}(-[0-9a-f]{8}){1,8}"
 _NAMES = {
-    Table.FIFO: _FILE, Table.GATHERING: _FILE,
+    Table.FIFO: _FILE,
+    Table.GATHERING: _FILE,
     Table.QUEUE: r"(?=.{1,765}$)([A-Za-z0-9_.~-]|%[0-9A-F]{2})+",
-    Table.KEY: r"[012]-[0-9a-f]{8}", Table.MOVED: r"[012]-[0-9]{1,10}",
+    Table.KEY: r"[012]-[0-9a-f]{8}",
+    Table.MOVED: r"[012]-[0-9]{1,10}",
     Table.RANGE: r"[1-9][0-9]{0,2}|10[01][0-9]|102[0-3]",
-    Table.TAKER: r".+", Table.HEIR: r".+",
-}  # fmt: skip
+    Table.TAKER: r".+",
+    Table.HEIR: r".+",
+}
 
 MOST = dict.fromkeys(Table, 2000) | {Table.QUEUE: 1000, Table.HEIR: 64}
 """Entries at a time: each node saves all entries at each change."""

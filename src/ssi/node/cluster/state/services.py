@@ -111,9 +111,10 @@ class Services(Record):
         """Return the reports of living nodes, about `unit` or about all units."""
         boots = view.boots
         return [
-            one for one in self.reports
+            one
+            for one in self.reports
             if unit in {None, one.unit} and boots.get(one.node) == one.boot
-        ]  # fmt: skip
+        ]
 
 
 def _tidy(now: Services, view: View) -> Services:

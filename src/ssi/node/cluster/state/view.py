@@ -38,15 +38,23 @@ STAYS_INIT = frozenset({NodeState.UP, NodeState.SHUTDOWN})
 _S = NodeState
 
 LEGAL = {
-    (_S.UP, _S.SHUTDOWN), (_S.UP, _S.GOINGDOWN), (_S.SHUTDOWN, _S.UP), (_S.SHUTDOWN, _S.GOINGDOWN),
-}  # fmt: skip
+    (_S.UP, _S.SHUTDOWN),
+    (_S.UP, _S.GOINGDOWN),
+    (_S.SHUTDOWN, _S.UP),
+    (_S.SHUTDOWN, _S.GOINGDOWN),
+}
 """The transitions that a user may request (clusternode_setstate); the rest are automatic."""
 
 PREDECESSORS: Mapping[NodeState, Collection[NodeState]] = {
-    _S.NEVERUP: (), _S.COMINGUP: (), _S.UP: (_S.COMINGUP, _S.SHUTDOWN), _S.SHUTDOWN: (_S.UP,),
-    _S.GOINGDOWN: (_S.UP, _S.SHUTDOWN), _S.KCLEANUP: ALIVE, _S.UCLEANUP: (_S.KCLEANUP,),
+    _S.NEVERUP: (),
+    _S.COMINGUP: (),
+    _S.UP: (_S.COMINGUP, _S.SHUTDOWN),
+    _S.SHUTDOWN: (_S.UP,),
+    _S.GOINGDOWN: (_S.UP, _S.SHUTDOWN),
+    _S.KCLEANUP: ALIVE,
+    _S.UCLEANUP: (_S.KCLEANUP,),
     _S.DOWN: (_S.KCLEANUP, _S.UCLEANUP),
-}  # fmt: skip
+}
 """The states from which a node may enter each state; COMINGUP has an operation of its own."""
 
 
@@ -146,9 +154,12 @@ class View(Record):
         number = self.number + (NodeState.UP in {was, state})
         transition = Transition(self.last + 1, time, node, was, state, cause, number)
         moved = dataclasses.replace(
-            self, number=number, nodes=nodes, events=(*self.events, *_list_events(transition)),
+            self,
+            number=number,
+            nodes=nodes,
+            events=(*self.events, *_list_events(transition)),
             transitions=(*self.transitions, transition)[-HISTORY:],
-        )  # fmt: skip
+        )
         if self.init_node is not None and moved.state_of(self.init_node) in STAYS_INIT:
             return moved
         return dataclasses.replace(moved, init_node=_choose_init(moved))

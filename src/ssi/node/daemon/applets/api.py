@@ -29,20 +29,26 @@ def render_record(fields: Iterable[tuple[str, object]]) -> str:
 
 def _of_transition(transition: Transition) -> list[tuple[str, object]]:
     return [
-        ("transition", transition.number), ("time_us", int(transition.time * 1_000_000)),
-        ("view", transition.view), ("node", transition.node), ("was", transition.was),
-        ("now", transition.now), ("cause", transition.cause),
-    ]  # fmt: skip
+        ("transition", transition.number),
+        ("time_us", int(transition.time * 1_000_000)),
+        ("view", transition.view),
+        ("node", transition.node),
+        ("was", transition.was),
+        ("now", transition.now),
+        ("cause", transition.cause),
+    ]
 
 
 def _of_node(view: View, node: int) -> list[tuple[str, object]]:
     # The last transition repeats the key "node", with the same meaning.
     last = view.last_of(node)
     return [
-        ("node", node), ("state", view.state_of(node)),
-        ("member", int(node in view.members)), ("address", node_address(node)),
+        ("node", node),
+        ("state", view.state_of(node)),
+        ("member", int(node in view.members)),
+        ("address", node_address(node)),
         *(_of_transition(last) if last else ()),
-    ]  # fmt: skip
+    ]
 
 
 def _take_args(request: Request, *names: str) -> tuple[str, ...]:
@@ -86,19 +92,28 @@ WHICH: dict[str, tuple[int, Callable[[int, int], bool]]] = {
 @_query("api-cluster")
 def _render_cluster(call: Invocation) -> str:
     view = call.view
-    return render_record([
-        ("name", call.settings.cluster), ("node", call.cluster.node), ("max_nodes", MAX_NODE),
-        ("view", view.number), ("init_node", view.init_node or 0), ("transition", view.last),
-    ])  # fmt: skip
+    return render_record(
+        [
+            ("name", call.settings.cluster),
+            ("node", call.cluster.node),
+            ("max_nodes", MAX_NODE),
+            ("view", view.number),
+            ("init_node", view.init_node or 0),
+            ("transition", view.last),
+        ]
+    )
 
 
 @_query("api-membership")
 def _render_membership(call: Invocation) -> str:
     view = call.view
-    return render_record([
-        ("transition", view.last), ("view", view.number),
-        *((key, node) for key in ("member", "up") for node in view.members),
-    ])  # fmt: skip
+    return render_record(
+        [
+            ("transition", view.last),
+            ("view", view.number),
+            *((key, node) for key in ("member", "up") for node in view.members),
+        ]
+    )
 
 
 @_query("api-node", "NODE")
@@ -123,9 +138,8 @@ def _render_transition(call: Invocation, after: str) -> str:
 def _since(view: View, after: int, *, simple: bool) -> list[Transition]:
     """Return the transitions after number `after`; with `simple` only simple transitions."""
     return [
-        each for each in view.transitions
-        if each.number > after and (each.is_simple or not simple)
-    ]  # fmt: skip
+        each for each in view.transitions if each.number > after and (each.is_simple or not simple)
+    ]
 
 
 @_query("api-detailedtransition", "WHICH", "NUMBER")

@@ -63,11 +63,13 @@ class Parser(argparse.ArgumentParser):
 
     def __init__(self, name: str, description: str) -> None:
         super().__init__(
-            prog=name, description=description, allow_abbrev=False,
+            prog=name,
+            description=description,
+            allow_abbrev=False,
             # Not the width of whatever terminal the daemon was started from.
             formatter_class=functools.partial(argparse.HelpFormatter, width=80),
             conflict_handler="resolve",  # shutdown -h is older than help
-        )  # fmt: skip
+        )
 
     def error(self, message: str) -> NoReturn:
         """Raise instead of exit."""
@@ -97,9 +99,12 @@ def applet(name: str) -> Callable[[Handler], Handler]:
 
 
 def command(
-    name: str, description: str, add_arguments: Callable[[Parser], None] = lambda _: None, *,
+    name: str,
+    description: str,
+    add_arguments: Callable[[Parser], None] = lambda _: None,
+    *,
     json: bool = False,
-) -> Callable[[Handler], Handler]:  # fmt: skip
+) -> Callable[[Handler], Handler]:
     """Declare an applet that gets parsed options. With `json` it has the option --json."""
 
     @functools.cache  # a node takes longer to build a parser than for all the rest of an answer

@@ -127,12 +127,14 @@ class Json:
         """Write the list."""
         rows = [
             {
-                "node": node, "status": outcome.status, "error": outcome.trouble or None,
+                "node": node,
+                "status": outcome.status,
+                "error": outcome.trouble or None,
                 **{name: self._text(node, name) for name in ("stdout", "stderr")},
                 "truncated": node in self._cut,
             }
             for node, outcome in sorted(outcomes.items())
-        ]  # fmt: skip
+        ]
         await self._output.write(json.dumps(rows, indent=2) + "\n")
 
     def _text(self, node: int, name: str) -> str:

@@ -68,9 +68,8 @@ def _add_shutdown_arguments(parser: Parser) -> None:
         )
     parser.add_argument("-c", dest="cancel", action="store_true", help="cancel a planned shutdown")
     parser.add_argument(
-        "time", metavar="TIME", nargs="?", default="+1",
-        help="now, +MINUTES or HH:MM (default +1)",
-    )  # fmt: skip
+        "time", metavar="TIME", nargs="?", default="+1", help="now, +MINUTES or HH:MM (default +1)"
+    )
     parser.add_argument("message", metavar="MESSAGE", nargs="*", help="the warning for users")
 
 
@@ -93,8 +92,11 @@ async def _shutdown(call: Invocation) -> int:
 
 
 def _add_now_arguments(parser: Parser) -> None:
-    for flags, how in ((("-p", "--poweroff"), "poweroff"), (("--halt",), "halt"),
-                       (("--reboot",), "reboot")):  # fmt: skip
+    for flags, how in (
+        (("-p", "--poweroff"), "poweroff"),
+        (("--halt",), "halt"),
+        (("--reboot",), "reboot"),
+    ):
         parser.add_argument(*flags, dest="how", action="store_const", const=how, help=f"as `{how}`")
 
 
@@ -147,9 +149,10 @@ async def _shut_node_down(call: Invocation) -> int:
 
 def _add_telinit_arguments(parser: Parser) -> None:
     parser.add_argument(
-        "level", metavar="LEVEL",
+        "level",
+        metavar="LEVEL",
         help="0 (poweroff), 1 to 5, 6 (reboot), S; or q: read /etc/inittab.ssi again",
-    )  # fmt: skip
+    )
 
 
 @command("telinit", "Control the cluster's init; for root.", _add_telinit_arguments)

@@ -43,9 +43,12 @@ async def may_read_logs(call: Invocation) -> bool:
 
 
 async def read_journal(
-    seen: dict[int, int], units: Sequence[Unit], *, last: int,
+    seen: dict[int, int],
+    units: Sequence[Unit],
+    *,
+    last: int,
     is_wanted: Callable[[Line], bool] = lambda _: True,
-) -> list[Line]:  # fmt: skip
+) -> list[Line]:
     """Return the last new lines of `units`, or of all programs."""
     names = {unit.name for unit in units}
     tags = {tag for unit in units for tag in journal.list_tags(unit)}
@@ -81,9 +84,18 @@ def _parse_time(text: str, zone: dt.tzinfo) -> dt.datetime:
 def _make_parser() -> Parser:
     parser = Parser("journalctl", "")
     for names in (
-        "-f --follow", "-r --reverse", "-e --pager-end", "-x --catalog", "-q --quiet", "-l --full",
-        "-a --all", "--no-pager", "--system", "--sync", "--flush",
-    ):  # fmt: skip
+        "-f --follow",
+        "-r --reverse",
+        "-e --pager-end",
+        "-x --catalog",
+        "-q --quiet",
+        "-l --full",
+        "-a --all",
+        "--no-pager",
+        "--system",
+        "--sync",
+        "--flush",
+    ):
         parser.add_argument(*names.split(), action="store_true")
     parser.add_argument("-b", "--boot", nargs="?", const="0", choices=("0", "-0"))
     parser.add_argument("-u", "--unit", action="append", default=[])

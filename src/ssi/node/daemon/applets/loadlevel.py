@@ -28,9 +28,11 @@ def _add_level_arguments(parser: Parser) -> None:
     parser.add_argument("-a", dest="all", choices=(ON, OFF), help="on all nodes")
     parser.add_argument("-n", dest="node", nargs=2, metavar=("NODE", "on|off"), help="on NODE")
     parser.add_argument(
-        "-e", dest="everything", choices=(ON, OFF),
+        "-e",
+        dest="everything",
+        choices=(ON, OFF),
         help="all users' processes, not only registered programs and processes below bash-ll",
-    )  # fmt: skip
+    )
     parser.add_argument("words", metavar="why PID", nargs="*", help="a process of any node")
 
 
@@ -65,9 +67,11 @@ async def _level(call: Invocation) -> int:
 async def _show_setting(call: Invocation) -> None:
     setting = find_setting(call.cluster)
     nodes = {str(node): setting.includes(node) for node in call.view.members}
-    whom = "all users' processes" if setting.takes_everything else (
-        "registered programs, and processes below bash-ll"
-    )  # fmt: skip
+    whom = (
+        "all users' processes"
+        if setting.takes_everything
+        else ("registered programs, and processes below bash-ll")
+    )
     off = ", ".join(f"node{node}" for node, is_on in nodes.items() if not is_on)
     but = f", but not on {off}" if off else ""
     state = f"on{but}: it moves {whom}" if setting.is_on else "off"
@@ -101,8 +105,10 @@ async def _show_loads(call: Invocation) -> int:
         if wanted not in loads:
             raise UsageError(f"nothing is known of node{wanted}")
         loads = {wanted: loads[wanted]}
-    shown = [{"node": node, **dataclasses.asdict(load), "cost": round(load.cost, 2)}
-             for node, load in sorted(loads.items())]  # fmt: skip
+    shown = [
+        {"node": node, **dataclasses.asdict(load), "cost": round(load.cost, 2)}
+        for node, load in sorted(loads.items())
+    ]
     for one in shown:
         del one["guests"]
     text = "".join(f"{node}: {load.wanted:.2f}\n" for node, load in sorted(loads.items()))

@@ -31,13 +31,26 @@ def _add_arguments(parser: Parser) -> None:
         instead.add_argument(
             f"--{name}", dest="instead", action="store_const", const=name, help=text
         )
-    parser.add_argument("-w", "--whole", action="store_true",
-                        help="copy all memory before the process continues")  # fmt: skip
+    parser.add_argument(
+        "-w", "--whole", action="store_true", help="copy all memory before the process continues"
+    )
     whom = parser.add_mutually_exclusive_group()
-    whom.add_argument("-g", "--group", dest="kind", action="store_const", const=Kind.GROUP,
-                      help="PID is a process group's number: all its processes")  # fmt: skip
-    whom.add_argument("-s", "--session", dest="kind", action="store_const", const=Kind.SESSION,
-                      help="PID is a session's number: all its processes")  # fmt: skip
+    whom.add_argument(
+        "-g",
+        "--group",
+        dest="kind",
+        action="store_const",
+        const=Kind.GROUP,
+        help="PID is a process group's number: all its processes",
+    )
+    whom.add_argument(
+        "-s",
+        "--session",
+        dest="kind",
+        action="store_const",
+        const=Kind.SESSION,
+        help="PID is a session's number: all its processes",
+    )
     parser.add_argument("node", metavar="NODE", help="the node's number")
     parser.add_argument("pid", metavar="PID", nargs="*", help="a process of any node")
 

@@ -151,8 +151,9 @@ async def _onall(call: Invocation) -> int:
     first, rest = await starting.enter_async_context(encoding(request, argv))
     start = RunCommand(request.uid, request.gid, request.groups, first, no_new_privileges)
     async with starting, asyncio.TaskGroup() as group:
-        relaying = [group.create_task(relay(request, runs))
-                    for relay in (_relay_signals, _relay_input)]  # fmt: skip
+        relaying = [
+            group.create_task(relay(request, runs)) for relay in (_relay_signals, _relay_input)
+        ]
         following = [group.create_task(run.follow(call.ics, start, rest)) for run in runs]
         for run in runs:
             await run.begun.wait()

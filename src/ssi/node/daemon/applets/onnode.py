@@ -156,9 +156,16 @@ class Onnode:
         return node
 
     async def _start(
-        self, ghost: Ghost, request: Request, pieces: tuple[bytes, list[Piece]],
-        fields: Sequence[str], hello: Hello, *, pinned: bool, may_run: bool,
-    ) -> StartFailure | None:  # fmt: skip
+        self,
+        ghost: Ghost,
+        request: Request,
+        pieces: tuple[bytes, list[Piece]],
+        fields: Sequence[str],
+        hello: Hello,
+        *,
+        pinned: bool,
+        may_run: bool,
+    ) -> StartFailure | None:
         """Have the body started, given the caller's stat; raises OSError if it has ended.
 
         A command that may have run ends with a lost node, so that no caller runs it again.
@@ -170,12 +177,24 @@ class Onnode:
         status = read_status(pid)
         first, rest = pieces
         start = StartBody(
-            ghost.id, parse_caller(status), parent, group, session, tty, int(fields[NICE]),
-            read_limits(pid), status.get("NoNewPrivs") == ["1"], hello.blocked,
-            hello.ignored & ~(1 << (signal.SIGKILL - 1)), hello.death_signal,
-            await self._describe_opened(pid), self._stand_ins.devices_of(pid), pinned, named,
+            ghost.id,
+            parse_caller(status),
+            parent,
+            group,
+            session,
+            tty,
+            int(fields[NICE]),
+            read_limits(pid),
+            status.get("NoNewPrivs") == ["1"],
+            hello.blocked,
+            hello.ignored & ~(1 << (signal.SIGKILL - 1)),
+            hello.death_signal,
+            await self._describe_opened(pid),
+            self._stand_ins.devices_of(pid),
+            pinned,
+            named,
             first,
-        )  # fmt: skip
+        )
         if not may_run and (loss := next(self._find_losses(start, status), None)):
             raise NotStarted(f"the command cannot run on node{ghost.node}: {loss}")
         while ghost.starts:

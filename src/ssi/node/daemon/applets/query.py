@@ -85,13 +85,17 @@ def _add_cluster_arguments(parser: Parser) -> None:
         "-v", dest="verbose", action="store_true", help="show all nodes, including lost nodes"
     )
     more.add_argument(
-        "-a", dest="addresses", action="store_true",
+        "-a",
+        dest="addresses",
+        action="store_true",
         help="show the cluster's addresses, and the nodes that serve them",
-    )  # fmt: skip
+    )
     more.add_argument(
-        "topic", nargs="?", choices=("features", "disks"),
+        "topic",
+        nargs="?",
+        choices=("features", "disks"),
         help="show the features of this node's kernel and of the root, or the halves of a mirror",
-    )  # fmt: skip
+    )
     more.add_argument("-V", metavar="NODE", help="show all that is known of NODE")
 
 
@@ -120,10 +124,14 @@ async def _cluster(call: Invocation) -> int:
         return await _show_addresses(call)
     members = list(view.members)
     summary = {
-        "name": call.settings.cluster, "node": call.cluster.node, "view": view.number,
-        "init_node": view.init_node, "members": members, "up": members,
+        "name": call.settings.cluster,
+        "node": call.cluster.node,
+        "view": view.number,
+        "init_node": view.init_node,
+        "members": members,
+        "up": members,
         "pending_events": len(view.events),
-    }  # fmt: skip
+    }
     return await _emit(call, summary, f"{fold_nodes(members)}\n")
 
 

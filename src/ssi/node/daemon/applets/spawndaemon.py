@@ -24,9 +24,13 @@ ACTIONS = ("r", "R", "x", "d", "p", "g", "s", "q", "Q", "X", "z", "L")
 
 def _add_keepalive_arguments(parser: Parser) -> None:
     parser.add_argument(
-        "action", metavar="ACTION", nargs="?", choices=("status", "start", "stop"),
-        default="status", help="status (the default), start or stop: running programs go on",
-    )  # fmt: skip
+        "action",
+        metavar="ACTION",
+        nargs="?",
+        choices=("status", "start", "stop"),
+        default="status",
+        help="status (the default), start or stop: running programs go on",
+    )
     parser.add_argument("-k", dest="kill", action="store_true", help="with stop: end all programs")
 
 
@@ -187,13 +191,20 @@ def _add_actions(group: argparse._ArgumentGroup) -> None:
     add = group.add_argument
     add("-r", metavar="FILE", help="register the program, or the group, that FILE describes")
     add("-R", metavar=("FILE", "PID"), nargs=2, help="as -r, for a program already running as PID")
-    add("-x", action="store_true", help="forget errors, and restart programs that are down; -k: "
-        "also running programs")  # fmt: skip
+    add(
+        "-x",
+        action="store_true",
+        help="forget errors, and restart programs that are down; -k: also running programs",
+    )
     add("-D", metavar="PATH", help="with -x: the program")
     add("-P", metavar="PID", help="with -x: the process")
     add("-S", metavar="SLOT", help="with -x: the slot")
-    add("-d", metavar="PATH", nargs=argparse.REMAINDER, help="deregister a program, by its path "
-        "and by any arguments that follow the path")  # fmt: skip
+    add(
+        "-d",
+        metavar="PATH",
+        nargs=argparse.REMAINDER,
+        help="deregister a program, by its path and by any arguments that follow the path",
+    )
     add("-p", metavar="PID", help="deregister the program that runs as PID")
     add("-g", metavar="GROUP", help="deregister a group")
     add("-s", metavar="SLOT", help="deregister the program in a slot")
@@ -207,8 +218,12 @@ def _add_actions(group: argparse._ArgumentGroup) -> None:
     add("-X", action="store_true", help="resume keepalive after -q or -Q")
     add("-z", metavar="SLOTS", help=f"set the number of slots, {MAX_SLOTS} at most")
     add("-L", action="store_true", help="list the registered programs")
-    add("-v", metavar="FORM", nargs="+", help="with -L: human or machine (JSON), then processes or "
-        "keepalive for a part")  # fmt: skip
+    add(
+        "-v",
+        metavar="FORM",
+        nargs="+",
+        help="with -L: human or machine (JSON), then processes or keepalive for a part",
+    )
 
 
 def _add_places(group: argparse._ArgumentGroup) -> None:
@@ -218,9 +233,18 @@ def _add_places(group: argparse._ArgumentGroup) -> None:
     add("-o", action="store_true", help="one instance a node: without -n, on each node")
     add("-F", metavar="NODE", help="the program runs on NODE when NODE is up")
     add("-B", metavar="NODE", action="append", help="the next backup node; without -B: any node")
-    add("-Z", metavar="POLICY", help="where the program restarts: F_node (the default with "
-        "-F), last_node (the default) or round_robin")  # fmt: skip
+    add(
+        "-Z",
+        metavar="POLICY",
+        help="where the program restarts: F_node (the default with "
+        "-F), last_node (the default) or round_robin",
+    )
     add("-U", action="store_true", help="the running program may be moved")
     add("-a", action="store_true", help="a path with other arguments counts as another program")
-    add("-c", metavar="WORD=STATUS", action="append", help="down: after this exit status the "
-        "program stays down; reject: the program restarts on another node")  # fmt: skip
+    add(
+        "-c",
+        metavar="WORD=STATUS",
+        action="append",
+        help="down: after this exit status the "
+        "program stays down; reject: the program restarts on another node",
+    )

@@ -31,10 +31,25 @@ NOT_ACTIVE, NO_UNIT = 3, 4
 UP = {Active.ACTIVE, Active.RELOADING}
 
 _SWITCHES = (
-    "-q --quiet", "-a --all", "-l --full", "--no-pager", "--no-legend", "--plain", "--no-block",
-    "--no-ask-password", "--system", "--value", "--failed", "--now", "-f --force", "--no-reload",
-    "--no-wall", "--no-warn", "--runtime", "--wait",
-)  # fmt: skip
+    "-q --quiet",
+    "-a --all",
+    "-l --full",
+    "--no-pager",
+    "--no-legend",
+    "--plain",
+    "--no-block",
+    "--no-ask-password",
+    "--system",
+    "--value",
+    "--failed",
+    "--now",
+    "-f --force",
+    "--no-reload",
+    "--no-wall",
+    "--no-warn",
+    "--runtime",
+    "--wait",
+)
 
 
 def _parse(argv: Sequence[str]) -> argparse.Namespace:
@@ -99,10 +114,12 @@ async def _look(
         return [catalog.describe_file(unit) for unit in units], read_zone()
 
     file_states, zone = await in_userland(read)
-    answers = await asyncio.gather(*(
-        call.space.rpc.ask_all(_list_nodes(call, unit.name), ShowUnit(unit.name, processes))
-        for unit in units
-    ))  # fmt: skip
+    answers = await asyncio.gather(
+        *(
+            call.space.rpc.ask_all(_list_nodes(call, unit.name), ShowUnit(unit.name, processes))
+            for unit in units
+        )
+    )
     return [
         Picture(unit, {node: one for node, one in shown.items() if one}, file_state, zone)  # type: ignore[arg-type]
         for unit, shown, file_state in zip(units, answers, file_states, strict=True)
@@ -317,9 +334,12 @@ async def _list_units(call: Invocation) -> int:
     rows: list[Sequence[str]] = [
         (one.unit.name, one.load_state, one.state, one.sub_state, one.unit.description)
         for one in await _look(call, units)
-        if (states & {one.load_state, one.state, one.sub_state} if states
-            else options.all or one.state is not Active.INACTIVE)
-    ]  # fmt: skip
+        if (
+            states & {one.load_state, one.state, one.sub_state}
+            if states
+            else options.all or one.state is not Active.INACTIVE
+        )
+    ]
     return await _write_table(call, "UNIT LOAD ACTIVE SUB DESCRIPTION", rows, "loaded units")
 
 
@@ -329,31 +349,56 @@ async def _list_timers(call: Invocation) -> int:
     for one in sorted(await _look(call, timers), key=lambda one: one.run.due or FOREVER_S * 10):
         due, last = one.run.due if one.state in UP else None, one.run.elapsed
         if one.state in UP or call.options.all:
-            rows.append((
-                format_time(due, one.zone) or "-", format_span(due - time.time()) if due else "-",
-                format_time(last, one.zone) or "-",
-                f"{format_span(time.time() - last)} ago" if last else "-",
-                one.unit.name, one.unit.triggered,
-            ))  # fmt: skip
+            rows.append(
+                (
+                    format_time(due, one.zone) or "-",
+                    format_span(due - time.time()) if due else "-",
+                    format_time(last, one.zone) or "-",
+                    f"{format_span(time.time() - last)} ago" if last else "-",
+                    one.unit.name,
+                    one.unit.triggered,
+                )
+            )
     return await _write_table(call, "NEXT LEFT LAST PASSED UNIT ACTIVATES", rows, "timers")
 
 
 Handler = Callable[[Invocation], Awaitable[int]]
 
 QUESTIONS: dict[str, Handler] = {
-    "status": _status, "is-active": _is_in_state, "is-failed": _is_in_state, "show": _show,
-    "cat": _cat, "list-units": _list_units, "list-timers": _list_timers,
+    "status": _status,
+    "is-active": _is_in_state,
+    "is-failed": _is_in_state,
+    "show": _show,
+    "cat": _cat,
+    "list-units": _list_units,
+    "list-timers": _list_timers,
     "is-system-running": _is_running,
-}  # fmt: skip
+}
 CHANGES: dict[str, Handler] = {
-    **dict.fromkeys((
-        "start", "stop", "restart", "reload", "try-restart", "condrestart", "reload-or-restart",
-        "try-reload-or-restart", "reload-or-try-restart", "force-reload",
-        "enable", "reenable", "disable", "mask",  # with --now, after the links have changed
-    ), _change),
-    "kill": _kill, "reset-failed": _reset_failed, "daemon-reload": _reread,
+    **dict.fromkeys(
+        (
+            "start",
+            "stop",
+            "restart",
+            "reload",
+            "try-restart",
+            "condrestart",
+            "reload-or-restart",
+            "try-reload-or-restart",
+            "reload-or-try-restart",
+            "force-reload",
+            "enable",
+            "reenable",
+            "disable",
+            "mask",  # with --now, after the links have changed
+        ),
+        _change,
+    ),
+    "kill": _kill,
+    "reset-failed": _reset_failed,
+    "daemon-reload": _reread,
     "daemon-reexec": _reread,
-}  # fmt: skip
+}
 
 
 @applet("systemctl")

@@ -257,7 +257,18 @@ class Saves:
         argv = read_bytes(f"/proc/{dump.pid}/cmdline").split(b"\0")[:-1]
         threads = sorted(map(int, os.listdir(f"/proc/{dump.pid}/task")))
         return Saved(
-            dump.pid, threads, [word.decode(errors="replace") for word in argv], about.uids,
-            about.gids, about.groups, self._locator.node, int(time.time()), platform.release(),
-            read_cpu(), count_pages(dump.pid), clocks, entries, belongings,
-        )  # fmt: skip
+            dump.pid,
+            threads,
+            [word.decode(errors="replace") for word in argv],
+            about.uids,
+            about.gids,
+            about.groups,
+            self._locator.node,
+            int(time.time()),
+            platform.release(),
+            read_cpu(),
+            count_pages(dump.pid),
+            clocks,
+            entries,
+            belongings,
+        )

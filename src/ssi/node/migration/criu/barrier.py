@@ -100,9 +100,12 @@ Asked = Callable[[Question, int, int], Awaitable[Answer]]
 """Answers a question about one move, given the question's number and the caller's PID."""
 
 _UNKNOWN = {
-    Question.DUMPED: Verdict.CONTINUE, Question.HELD: Verdict.CONTINUE,
-    Question.DONE: Verdict.CONTINUE, Question.BEGIN: Verdict.KILL, Question.READY: Verdict.KILL,
-}  # fmt: skip
+    Question.DUMPED: Verdict.CONTINUE,
+    Question.HELD: Verdict.CONTINUE,
+    Question.DONE: Verdict.CONTINUE,
+    Question.BEGIN: Verdict.KILL,
+    Question.READY: Verdict.KILL,
+}
 """Verdicts for an unknown move: the process stays on the source. Other questions are refused."""
 
 

@@ -10,9 +10,28 @@ from ssi.node.base.smallfiles import read_text
 from ssi.node.migration.criu.criu import CannotMove
 
 INSTRUCTIONS = (
-    "abm", "adx", "aes", "amx", "avx", "bmi", "f16c", "fma", "gfni", "movbe", "pclmul", "popcnt",
-    "rdrand", "rdseed", "rtm", "sha_ni", "sse", "ssse", "vaes", "vpclmul", "xsave",
-)  # fmt: skip
+    "abm",
+    "adx",
+    "aes",
+    "amx",
+    "avx",
+    "bmi",
+    "f16c",
+    "fma",
+    "gfni",
+    "movbe",
+    "pclmul",
+    "popcnt",
+    "rdrand",
+    "rdseed",
+    "rtm",
+    "sha_ni",
+    "sse",
+    "ssse",
+    "vaes",
+    "vpclmul",
+    "xsave",
+)
 """The beginnings of the flags that matter to programs; the others vary with a host's kernel."""
 
 

@@ -59,9 +59,14 @@ _ROOTS_PROGRAM = SYSROOT / PROGRAM.lstrip("/")
 _ROOTS_ENTER = SYSROOT / "usr/lib/ssi/enter"
 
 COMMON = (
-    "--shell-job", "--manage-cgroups=ignore", "--libdir", DIRECTORY, "--log-file", "log",
+    "--shell-job",
+    "--manage-cgroups=ignore",
+    "--libdir",
+    DIRECTORY,
+    "--log-file",
+    "log",
     "--verbosity=2",
-)  # fmt: skip
+)
 
 OWN_FILES = "/run/ssi/proc/self/fd"
 """In the kernel's own procfs: the cluster's /proc treats a process that has come home as foreign
@@ -91,9 +96,12 @@ class Changed(CannotMove):
 def environment(move: str) -> dict[str, str]:
     # 130: without hardware breakpoints, which UML has not.
     return {
-        VARIABLE: move, "LD_PRELOAD": PRELOADED, "CRIU_FAULT": "130",
-        "PATH": OWN_PATH, "LD_LIBRARY_PATH": WITHOUT,
-    }  # fmt: skip
+        VARIABLE: move,
+        "LD_PRELOAD": PRELOADED,
+        "CRIU_FAULT": "130",
+        "PATH": OWN_PATH,
+        "LD_LIBRARY_PATH": WITHOUT,
+    }
 
 
 async def learn_kernel() -> None:
@@ -106,9 +114,8 @@ async def learn_kernel() -> None:
         installed = await asyncio.to_thread(_ROOTS_PROGRAM.stat)
     except FileNotFoundError:
         raise CannotMove(
-            "this root has no CRIU", hint=f"{PROGRAM} has been removed",
-            number=errno.EOPNOTSUPP,
-        ) from None  # fmt: skip
+            "this root has no CRIU", hint=f"{PROGRAM} has been removed", number=errno.EOPNOTSUPP
+        ) from None
     with contextlib.suppress(FileNotFoundError):
         if KNOWN.stat().st_mtime > installed.st_ctime:
             return
@@ -122,8 +129,9 @@ async def learn_kernel() -> None:
     )
     process = await asyncio.create_subprocess_exec(
         *script_argv('exec unshare --mount sh -c "$1"', script),
-        stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
-    )  # fmt: skip
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+    )
     known, output = await process.communicate()
     if not known:
         lines = output.decode(errors="replace").strip().splitlines() or ["criu check failed"]
@@ -153,13 +161,29 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode) -> int:
         # Not below the filter: the kernel shows a filter only to a process without a filter.
         started = start_process(
             [
-                ENTER, f"/proc/{pid}/ns/mnt", PROGRAM, "dump", "--tree", str(pid),
-                "--images-dir", f"{OWN_FILES}/{fds[0]}", "--leave-running", "--network-lock=skip",
-                "--ghost-limit=64M", "--link-remap", "--file-locks", "--tcp-established",
-                option, "--ps-socket", line, *COMMON,
+                ENTER,
+                f"/proc/{pid}/ns/mnt",
+                PROGRAM,
+                "dump",
+                "--tree",
+                str(pid),
+                "--images-dir",
+                f"{OWN_FILES}/{fds[0]}",
+                "--leave-running",
+                "--network-lock=skip",
+                "--ghost-limit=64M",
+                "--link-remap",
+                "--file-locks",
+                "--tcp-established",
+                option,
+                "--ps-socket",
+                line,
+                *COMMON,
             ],
-            variables, fds=fds, log_path=os.devnull,
-        )  # fmt: skip
+            variables,
+            fds=fds,
+            log_path=os.devnull,
+        )
     finally:
         close_all(fds)
     os.setpriority(os.PRIO_PROCESS, started, URGENT)
@@ -172,9 +196,16 @@ def restore(move: str, pid: int, *, lazy: bool = False) -> Program:
     With `lazy` a pager fetches the memory later; otherwise the memory is in the images.
     """
     argv = [
-        PROGRAM, "restore", "--images-dir", f"{OWN_FILES}/{IMAGES}", "--restore-detached",
-        "--lazy-pages" if lazy else "--auto-dedup", "--file-locks", "--tcp-established", *COMMON,
-    ]  # fmt: skip
+        PROGRAM,
+        "restore",
+        "--images-dir",
+        f"{OWN_FILES}/{IMAGES}",
+        "--restore-detached",
+        "--lazy-pages" if lazy else "--auto-dedup",
+        "--file-locks",
+        "--tcp-established",
+        *COMMON,
+    ]
     # CRIU ends by giving each thread the nice value of its image.
     return Program(argv, {**environment(move), PLACE: str(pid)}, pid=pid, nice=URGENT)
 

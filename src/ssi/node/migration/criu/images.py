@@ -50,9 +50,10 @@ class Fields:
     def texts(self, field: int) -> list[bytes]:
         """Return the values of a field of bytes, texts or messages."""
         return [
-            value for number, _, value in self._fields
+            value
+            for number, _, value in self._fields
             if number == field and isinstance(value, bytes)
-        ]  # fmt: skip
+        ]
 
     def text(self, field: int) -> bytes:
         """Return the value of a field of bytes, empty for a missing field."""

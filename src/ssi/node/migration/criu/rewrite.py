@@ -63,12 +63,19 @@ class FileType(enum.IntEnum):
 
 
 _DETAILS: Mapping[int, int] = {
-    FileType.REGULAR: REGULAR, FileType.FIFO: 17, FileType.PIPE: 18, FileType.TTY: 19,
-    FileType.TIMER: 12, FileType.UNIX: 16,
-}  # fmt: skip
+    FileType.REGULAR: REGULAR,
+    FileType.FIFO: 17,
+    FileType.PIPE: 18,
+    FileType.TTY: 19,
+    FileType.TIMER: 12,
+    FileType.UNIX: 16,
+}
 _OWNER: Mapping[int, int] = {
-    FileType.REGULAR: 5, FileType.PIPE: 4, FileType.TTY: 4, FileType.UNIX: 9,
-}  # fmt: skip
+    FileType.REGULAR: 5,
+    FileType.PIPE: 4,
+    FileType.TTY: 4,
+    FileType.UNIX: 9,
+}
 _NOBODY = Fields.of(dict.fromkeys(range(1, 6), 0)).dump()
 """An empty file owner: no process gets SIGIO."""
 _UNIX_FLAGS, _IS_ANOTHERS = 6, 1

@@ -91,10 +91,11 @@ class Belongings(Record):
             return -1 if file is None else files.setdefault(file, len(files))
 
         found: Message = {
-            "program": number(self.program), "folder": number(self.directory),
+            "program": number(self.program),
+            "folder": number(self.directory),
             "descriptors": [[fd, number(file)] for fd, file in self.descriptors.items()],
             "mappings": [[begin, end, number(file)] for begin, end, file in self.mappings],
-        }  # fmt: skip
+        }
         return {**found, "files": list(files)}
 
     @classmethod

@@ -180,9 +180,12 @@ class Locks:
 async def _list_queued() -> list[Waiter]:
     """Return the waiters in the queues of fcntl's locks, which are the same on all nodes."""
     process = await asyncio.create_subprocess_exec(
-        "dlm_tool", "plocks", LOCKSPACE,
-        stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.DEVNULL,
-    )  # fmt: skip
+        "dlm_tool",
+        "plocks",
+        LOCKSPACE,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.DEVNULL,
+    )
     text, _ = await process.communicate()
     return [
         Waiter(int(node), int(pid), int(inode))

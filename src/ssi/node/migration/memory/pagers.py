@@ -72,8 +72,9 @@ def find_missing(image: Path) -> list[tuple[int, int]]:
     """Return where pages are that follow later: addresses, and how many from there on."""
     return [
         (entry.number(_ADDRESS), entry.number(_PAGES))
-        for entry in Image(image).entries[_HEAD:] if entry.number(_FLAGS) & _LAZY
-    ]  # fmt: skip
+        for entry in Image(image).entries[_HEAD:]
+        if entry.number(_FLAGS) & _LAZY
+    ]
 
 
 def add_following(directory: Path, pid: int) -> None:

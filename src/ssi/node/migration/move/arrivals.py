@@ -58,9 +58,15 @@ CHILD_S = 3.0
 
 class Arrivals:
     def __init__(
-        self, family: Family, device: Device, relays: Relays, barrier: Barrier, pagers: Pagers,
-        connections: Connections, ics: Ics,
-    ) -> None:  # fmt: skip
+        self,
+        family: Family,
+        device: Device,
+        relays: Relays,
+        barrier: Barrier,
+        pagers: Pagers,
+        connections: Connections,
+        ics: Ics,
+    ) -> None:
         self._connections = connections
         self._rpc = family.rpc
         self._locks = Locks(family.rpc, ics)
@@ -206,8 +212,11 @@ class Arrivals:
                     came = await transfer.alone(connection, receive, directory)
                     logger.info(
                         "move %s: %d pages in %.4f s, the first after %.4f s",
-                        directory.name, came.pages, came.seconds, came.read,
-                    )  # fmt: skip
+                        directory.name,
+                        came.pages,
+                        came.seconds,
+                        came.read,
+                    )
                 spec = await call.receive(Spec)
                 if spec is None:
                     raise ProtocolError("a move without a description")

@@ -103,11 +103,16 @@ class Departure(Progress):
     def save(self) -> None:
         """Record the departure for the next ssid."""
         saved = {
-            "pid": self.pid, "start_time": self.dump.start_time, "target": self.target,
-            "criu": self.dump.criu, "keeper": self.keeper, "takes_place": self.takes_place,
-            "body": self.body.id if self.body else "", "plan": self.plan,
+            "pid": self.pid,
+            "start_time": self.dump.start_time,
+            "target": self.target,
+            "criu": self.dump.criu,
+            "keeper": self.keeper,
+            "takes_place": self.takes_place,
+            "body": self.body.id if self.body else "",
+            "plan": self.plan,
             "course": self.course.resumed,
-        }  # fmt: skip
+        }
         write_line(self.directory / RECORD, wire.encode(saved))
 
     @classmethod
@@ -121,7 +126,12 @@ class Departure(Progress):
         if (directory / DONE).exists():
             dump.reach(dumps.Stage.DONE)
         return cls(
-            dump, saved["target"], bodies.get(saved["body"]), saved["keeper"],
-            resumed=True, takes_place=saved["takes_place"], plan=Plan(**saved["plan"]),
+            dump,
+            saved["target"],
+            bodies.get(saved["body"]),
+            saved["keeper"],
+            resumed=True,
+            takes_place=saved["takes_place"],
+            plan=Plan(**saved["plan"]),
             course=wire.load(Course, saved["course"]),
-        )  # fmt: skip
+        )

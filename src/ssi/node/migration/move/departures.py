@@ -62,9 +62,15 @@ CHANGES = 4
 
 class Departures:
     def __init__(
-        self, foreign: Foreign, family: Family, files: Files, dumps: Dumps, obstacles: Obstacles,
-        connections: Connections, ics: Ics,
-    ) -> None:  # fmt: skip
+        self,
+        foreign: Foreign,
+        family: Family,
+        files: Files,
+        dumps: Dumps,
+        obstacles: Obstacles,
+        connections: Connections,
+        ics: Ics,
+    ) -> None:
         self._foreign = foreign
         self._connections = connections
         self._obstacles = obstacles
@@ -257,9 +263,13 @@ class Departures:
         """Announce the process to the target; yield the ICS call and a connection for bytes."""
         pid = departure.pid
         request = messages.Arrive(
-            departure.move, pid, departure.dump.mode, pagers.count_pages(pid),
-            pagers.count_own(pid), tuple(list_instructions()),
-        )  # fmt: skip
+            departure.move,
+            pid,
+            departure.dump.mode,
+            pagers.count_pages(pid),
+            pagers.count_own(pid),
+            tuple(list_instructions()),
+        )
         async with self._ics.call(departure.target, request) as stream:
             expected = await stream.receive(messages.Expected)
             if expected is None:

@@ -74,11 +74,17 @@ class Handover:
     async def run(self, departure: Departure, offer: Action | None = None) -> None:
         """Carry out the remaining steps; raises the first error if the process stays."""
         actions: dict[Step, Action] = {
-            Step.OFFER: offer or self._ask, Step.ASK: self._ask, Step.HOLD: self._hold,
-            Step.REDIRECT: self._redirect, Step.RELEASE: self._release, Step.COMMIT: self._commit,
-            Step.UNDO: self._undo, Step.REFUSE: self._refuse, Step.CHECK: self._check,
+            Step.OFFER: offer or self._ask,
+            Step.ASK: self._ask,
+            Step.HOLD: self._hold,
+            Step.REDIRECT: self._redirect,
+            Step.RELEASE: self._release,
+            Step.COMMIT: self._commit,
+            Step.UNDO: self._undo,
+            Step.REFUSE: self._refuse,
+            Step.CHECK: self._check,
             Step.KILL: self._kill,
-        }  # fmt: skip
+        }
         failure = None
         while not (before := departure.course).is_over:
             try:
@@ -111,12 +117,24 @@ class Handover:
         group, session, tty = (int(field) for field in read_stat(pid)[2:5])
         parent = self._parent_of(departure)
         return Spec(
-            pid, body.home if body else self._locator.node, departure.ghost, parent,
-            list_ancestors(parent, session), group, session, body.tty if body else tty,
-            self._locator.stand_ins.devices_of(pid), bool(body and body.pinned), found.files,
-            departure.children, list_locks(pid), left, clocks,
-            self._connections.list_of(departure.move), read_usage(pid),
-        )  # fmt: skip
+            pid,
+            body.home if body else self._locator.node,
+            departure.ghost,
+            parent,
+            list_ancestors(parent, session),
+            group,
+            session,
+            body.tty if body else tty,
+            self._locator.stand_ins.devices_of(pid),
+            bool(body and body.pinned),
+            found.files,
+            departure.children,
+            list_locks(pid),
+            left,
+            clocks,
+            self._connections.list_of(departure.move),
+            read_usage(pid),
+        )
 
     def _plan(self, departure: Departure, found: Sorted) -> Plan:
         kind: Kind | str = Kind.GHOST
@@ -268,9 +286,17 @@ class Handover:
             below = body.home if body and plan.kind == Kind.PLACEHOLDER else 0
             users = Users(ended=not plan.kept and plan.kind != Kind.GHOST)
             ghost = Ghost(
-                departure.keeper, pid, target, departure.dump.start_time, kind=Kind(plan.kind),
-                adopted=True, parent=parent_of(pid), below=below, users=users, expected=True,
-            )  # fmt: skip
+                departure.keeper,
+                pid,
+                target,
+                departure.dump.start_time,
+                kind=Kind(plan.kind),
+                adopted=True,
+                parent=parent_of(pid),
+                below=below,
+                users=users,
+                expected=True,
+            )
             self._ghosts.add(ghost)
         await self._notify_relatives(departure, target)
 

@@ -74,7 +74,8 @@ class Members:
         # A process whose first thread has ended shows no program, and so is not among the people.
         people.update([pid for pid in list_others(0) if pid not in people and has_lost_first(pid)])
         return {
-            pid: parent_of(pid) for pid in people
+            pid: parent_of(pid)
+            for pid in people
             if _NUMBER_OF[request.of](pid) == request.number
             and not self._locator.only_holds_pid(pid)
-        }  # fmt: skip
+        }

@@ -188,9 +188,12 @@ class Standing:
         joins = not stand_in.leads and group != pid and session_of(pid) == session
         rewrite.take_place(arrival.directory, group if joins else group_of(pid), session_of(pid))
         program = dataclasses.replace(
-            arrival.program, pid=0, session=False, group=group if joins else STAYS,
+            arrival.program,
+            pid=0,
+            session=False,
+            group=group if joins else STAYS,
             blocked=CHILD_SIGNAL,
-        )  # fmt: skip
+        )
         stander = Watched(pid)
         try:
             with criu.opened(arrival.directory) as (fds, numbers):

@@ -71,9 +71,13 @@ KNOWN = frozenset({"eventfd", "eventpoll", "inotify", "signalfd", "timerfd"})
 """Anonymous inodes that CRIU takes along."""
 
 CAPABILITIES = {
-    6: "CAP_SETGID", 8: "CAP_SETPCAP", 12: "CAP_NET_ADMIN", 18: "CAP_SYS_CHROOT",
-    21: "CAP_SYS_ADMIN", 25: "CAP_SYS_TIME",
-}  # fmt: skip
+    6: "CAP_SETGID",
+    8: "CAP_SETPCAP",
+    12: "CAP_NET_ADMIN",
+    18: "CAP_SYS_CHROOT",
+    21: "CAP_SYS_ADMIN",
+    25: "CAP_SYS_TIME",
+}
 """CRIU fails, or kills the restored process, if any of these capabilities is missing: tried one by
 one with CRIU 4.1.1."""
 
@@ -204,9 +208,12 @@ def find_lost(pid: int) -> str:
 
 
 def list_obstacles(
-    pid: int, usual: Usual, find_more: Callable[[int], Iterable[str]] = lambda _: (), *,
+    pid: int,
+    usual: Usual,
+    find_more: Callable[[int], Iterable[str]] = lambda _: (),
+    *,
     to_leave: bool = True,
-) -> list[str]:  # fmt: skip
+) -> list[str]:
     """Return the obstacles of local process `pid`; raises ProcessLookupError."""
     for _ in range(MAX_INSPECTIONS):
         try:

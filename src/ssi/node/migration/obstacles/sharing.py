@@ -24,8 +24,11 @@ SETTLE_S = 0.1
 """A child has all of its parent's objects until it has run another program."""
 
 COUNTERS = {
-    "eventfd": "an eventfd", "eventpoll": "an epoll", "inotify": "an inotify", "timerfd": "a timer",
-}  # fmt: skip
+    "eventfd": "an eventfd",
+    "eventpoll": "an epoll",
+    "inotify": "an inotify",
+    "timerfd": "a timer",
+}
 """Anonymous inodes, by their names in /proc, of which CRIU makes new ones."""
 
 _ANONYMOUS, _MEMORY_FILE, _DELETED = "/dev/zero (deleted)", "/memfd:", " (deleted)"
@@ -33,8 +36,10 @@ _MAPPING = re.compile(rb"^\S+ ...s \S+ (\S+ \d+) +(/.*)$", re.MULTILINE)
 
 _VM, _FILES, _DIRECTORY = 1, 2, 3  # KCMP_*
 _TABLES = {
-    _VM: "its memory", _FILES: "its table of descriptors", _DIRECTORY: "its working directory",
-}  # fmt: skip
+    _VM: "its memory",
+    _FILES: "its table of descriptors",
+    _DIRECTORY: "its working directory",
+}
 
 
 def find_obstacles(pid: int) -> Iterator[str]:

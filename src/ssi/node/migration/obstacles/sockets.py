@@ -121,10 +121,14 @@ def ask_unix(inode: int) -> Socket:
         more = one.attributes
         peer, unread = (int.from_bytes(more[key][:4], "little") for key in (_PEER, _QUEUES))
         return Socket(
-            one.kind, one.state, peer, left=bool(more[_PEER]) and not peer,
-            name=_read_name(more[_NAME]), halves=int.from_bytes(more[_HALVES], "little"),
+            one.kind,
+            one.state,
+            peer,
+            left=bool(more[_PEER]) and not peer,
+            name=_read_name(more[_NAME]),
+            halves=int.from_bytes(more[_HALVES], "little"),
             unread=unread,
-        )  # fmt: skip
+        )
     return Socket()
 
 

@@ -138,7 +138,7 @@ def _has_guarded_pages(pid: int) -> bool:
         raise ProcessLookupError(errno.ESRCH, f"process {pid} is ending")
     asked = _SCAN.pack(
         _SCAN.size, 0, 0, top, 0, ctypes.addressof(region), 1, 1, 0, _GUARDED, 0, _GUARDED
-    )  # fmt: skip
+    )
     with Path(f"/proc/{pid}/pagemap").open("rb", buffering=0) as pages:
         try:
             return bool(fcntl.ioctl(pages, _SCAN_PAGES, bytearray(asked)))

@@ -383,15 +383,17 @@ class Connections:
 
     def _hold_packets(self, connections: Collection[Connection]) -> None:
         """Hold the packets of both directions."""
-        self._change({
-            Map.COMING: {one.coming: HELD for one in connections},
-            # On the director IPVS would pass a held packet on, and take note of a FIN or a reset.
-            Map.GOING: {
-                one.going: LOST if self._is_shared(one.other) else HELD for one in connections
-            },
-            # The process may have left this node a moment ago.
-            Map.AGAIN: {one.going: None for one in connections},
-        })  # fmt: skip
+        self._change(
+            {
+                Map.COMING: {one.coming: HELD for one in connections},
+                # On the director IPVS would pass a held packet on, and note a FIN or a reset.
+                Map.GOING: {
+                    one.going: LOST if self._is_shared(one.other) else HELD for one in connections
+                },
+                # The process may have left this node a moment ago.
+                Map.AGAIN: {one.going: None for one in connections},
+            }
+        )
 
     def _open(self, its: Moving) -> None:
         """Let a process of this node send and receive again."""
@@ -411,14 +413,17 @@ class Connections:
         directs = self._cluster.state.view.init_node == self._node
         late = {
             one.coming: None if directs and one.is_balanced else mark_of(node)
-            for one in its.connections if one.home != self._node
-        }  # fmt: skip
+            for one in its.connections
+            if one.home != self._node
+        }
         lost = {one.going: LOST for one in its.connections}
         self._change({Map.COMING: late, Map.AGAIN: lost}, lasts_ms=LATE_MS)
-        self._change({
-            Map.COMING: {one.coming: mark_of(node) for one in its.list_of(self._node)},
-            Map.GOING: {one.going: None for one in its.connections},
-        })  # fmt: skip
+        self._change(
+            {
+                Map.COMING: {one.coming: mark_of(node) for one in its.list_of(self._node)},
+                Map.GOING: {one.going: None for one in its.connections},
+            }
+        )
 
     def _change(
         self, marks: Mapping[Map, Mapping[bytes, int | None]], *, lasts_ms: int = 0
@@ -450,6 +455,7 @@ def _count_waiting(pid: int, ports: Collection[Port], *protocols: Protocol) -> i
         return 0
     beginning = sum(one.begins and one.port in ports for _, one in sockets.list_all())
     return beginning + sum(
-        one.unread for one in sockets.list_of(pid).values()
+        one.unread
+        for one in sockets.list_of(pid).values()
         if one.listens and one.protocol in protocols
-    )  # fmt: skip
+    )

@@ -90,10 +90,12 @@ class Leftovers:
             ended += [Connection.read(key) for key in lacks & self._missing]
         self._missing = missing
         if ended:
-            self._packets.change({
-                Map.COMING: {one.coming: None for one in ended},
-                Map.GOING: {one.going: None for one in ended},
-            })  # fmt: skip
+            self._packets.change(
+                {
+                    Map.COMING: {one.coming: None for one in ended},
+                    Map.GOING: {one.going: None for one in ended},
+                }
+            )
 
     async def _answer_missing(self, request: FindMissing, _: Call) -> list[Connection]:
         known = {one.ends for _, one in sockets.list_all()}

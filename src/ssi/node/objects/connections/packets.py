@@ -49,10 +49,12 @@ class Packets:
                 new = [(key, struct.pack("=I", mark)) for key, mark in part if mark]
                 changes.append((nftables.DESTROY_ELEMENTS, nftables.elements(TABLE, name, keys)))
                 if new:
-                    changes.append((
-                        nftables.NEW_ELEMENTS,
-                        nftables.elements(TABLE, name, new, lasts_ms=lasts_ms),
-                    ))  # fmt: skip
+                    changes.append(
+                        (
+                            nftables.NEW_ELEMENTS,
+                            nftables.elements(TABLE, name, new, lasts_ms=lasts_ms),
+                        )
+                    )
         with Nftables() as line:
             self._prepare(line)
             line.change(changes)

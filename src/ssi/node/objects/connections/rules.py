@@ -117,18 +117,25 @@ def _stays() -> bytes:
 def _mark_by_ends(name: Map) -> Iterator[bytes]:
     """Yield a rule for each family that puts a KEY into the registers and looks the KEY up."""
     rest = (
-        load(TRANSPORT, _PORTS, 4, FIRST + 8) + load_meta(nftables.IP_PROTOCOL, FIRST + 9)
-        + nftables.look_up(name, _IDENTITIES[name], FIRST) + nftables.set_mark(FIRST)
-    )  # fmt: skip
+        load(TRANSPORT, _PORTS, 4, FIRST + 8)
+        + load_meta(nftables.IP_PROTOCOL, FIRST + 9)
+        + nftables.look_up(name, _IDENTITIES[name], FIRST)
+        + nftables.set_mark(FIRST)
+    )
     yield (
         nftables.is_family(socket.AF_INET)
-        + fill(FIRST, MAPPED) + load(NETWORK, _SOURCE, 4, FIRST + 3)
-        + fill(FIRST + 4, MAPPED) + load(NETWORK, _TARGET, 4, FIRST + 7) + rest
-    )  # fmt: skip
+        + fill(FIRST, MAPPED)
+        + load(NETWORK, _SOURCE, 4, FIRST + 3)
+        + fill(FIRST + 4, MAPPED)
+        + load(NETWORK, _TARGET, 4, FIRST + 7)
+        + rest
+    )
     yield (
         nftables.is_family(socket.AF_INET6)
-        + load(NETWORK, _SOURCE6, 16, FIRST) + load(NETWORK, _TARGET6, 16, FIRST + 4) + rest
-    )  # fmt: skip
+        + load(NETWORK, _SOURCE6, 16, FIRST)
+        + load(NETWORK, _TARGET6, 16, FIRST + 4)
+        + rest
+    )
 
 
 def _mark_by_port(protocol: int) -> bytes:
@@ -151,18 +158,22 @@ def _has_flags(flags: bytes, among: bytes) -> bytes:
 def _look_up_port(protocol: int, test: bytes) -> bytes:
     """Put the mark of a packet's port into the first register, if the packet passes `test`."""
     return (
-        load_meta(nftables.IP_PROTOCOL, FIRST) + equal(FIRST, bytes([protocol])) + test
-        + load(TRANSPORT, _TARGET_PORT, 2, FIRST) + load_meta(nftables.IP_PROTOCOL, FIRST + 1)
+        load_meta(nftables.IP_PROTOCOL, FIRST)
+        + equal(FIRST, bytes([protocol]))
+        + test
+        + load(TRANSPORT, _TARGET_PORT, 2, FIRST)
+        + load_meta(nftables.IP_PROTOCOL, FIRST + 1)
         + nftables.look_up(Map.BEGINNING, _IDENTITIES[Map.BEGINNING], FIRST)
-    )  # fmt: skip
+    )
 
 
 def _has_route() -> bytes:
     """Return the test for a packet that its mark routes."""
     return (
-        load_meta(nftables.MARK, FIRST) + nftables.mask(FIRST, _MARK.pack(_ANY_ROUTE))
+        load_meta(nftables.MARK, FIRST)
+        + nftables.mask(FIRST, _MARK.pack(_ANY_ROUTE))
         + equal(FIRST, _MARK.pack(HERE))
-    )  # fmt: skip
+    )
 
 
 def _list_last() -> Iterator[bytes]:
@@ -175,6 +186,8 @@ def _replace(old: bytes, new: bytes) -> Iterator[bytes]:
     """Yield the rules that replace an IPv6 address, as source and as target."""
     for offset in _SOURCE6, _TARGET6:
         yield (
-            nftables.is_family(socket.AF_INET6) + load(NETWORK, offset, 16, FIRST)
-            + equal(FIRST, old) + nftables.store(NETWORK, offset, new)
-        )  # fmt: skip
+            nftables.is_family(socket.AF_INET6)
+            + load(NETWORK, offset, 16, FIRST)
+            + equal(FIRST, old)
+            + nftables.store(NETWORK, offset, new)
+        )

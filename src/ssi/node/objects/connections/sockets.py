@@ -100,8 +100,9 @@ def list_of(pid: int) -> dict[int, Socket]:
     """Return a process's sockets by their descriptors, each socket once; raises OSError."""
     fds = {
         int(target.partition("[")[2].rstrip("]")): fd
-        for fd, target in list_open(pid) if target.startswith("socket:")
-    }  # fmt: skip
+        for fd, target in list_open(pid)
+        if target.startswith("socket:")
+    }
     return {fds[inode]: one for inode, one in list_all() if inode in fds} if fds else {}
 
 

@@ -45,9 +45,16 @@ def stat_file(root: Path, path: str, name: str) -> FileInfo | None:
         return None
     target = os.fsdecode(os.readlink(whole)) if stat.S_ISLNK(status.st_mode) else ""
     return FileInfo(
-        name, status.st_mode, status.st_uid, status.st_gid, status.st_rdev, status.st_size,
-        status.st_nlink, status.st_mtime_ns, target,
-    )  # fmt: skip
+        name,
+        status.st_mode,
+        status.st_uid,
+        status.st_gid,
+        status.st_rdev,
+        status.st_size,
+        status.st_nlink,
+        status.st_mtime_ns,
+        target,
+    )
 
 
 def list_directory(root: Path, path: str) -> list[FileInfo]:

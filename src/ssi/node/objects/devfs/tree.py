@@ -45,10 +45,31 @@ NODE = re.compile(r"node([1-9]\d{0,3})")
 LONG_S = 1e6
 """For files below the mount: the kernel looks them up itself, and notices their removal there."""
 
-OWN = frozenset({
-    "null", "zero", "full", "random", "urandom", "fd", "stdin", "stdout", "stderr", "tty", "ssi",
-    "ptmx", "shm", "mqueue", "hugepages", "log", "fuse", "cuse", "net", "futexes", "notices",
-})  # fmt: skip
+OWN = frozenset(
+    {
+        "null",
+        "zero",
+        "full",
+        "random",
+        "urandom",
+        "fd",
+        "stdin",
+        "stdout",
+        "stderr",
+        "tty",
+        "ssi",
+        "ptmx",
+        "shm",
+        "mqueue",
+        "hugepages",
+        "log",
+        "fuse",
+        "cuse",
+        "net",
+        "futexes",
+        "notices",
+    }
+)
 """The names that visitors get from the node on which they run."""
 
 TTY = "tty"
@@ -67,10 +88,14 @@ class Tree:
         self._rpc = rpc
         self._ics = ics
         self._listings = Readings[tuple[FileInfo, list[FileInfo]]]()
-        self.answer = answer_by({
-            Op.LOOKUP: self._look_up, Op.GETATTR: self._stat, Op.READLINK: self._read_link,
-            Op.READDIRPLUS: self._list,
-        })  # fmt: skip
+        self.answer = answer_by(
+            {
+                Op.LOOKUP: self._look_up,
+                Op.GETATTR: self._stat,
+                Op.READLINK: self._read_link,
+                Op.READDIRPLUS: self._list,
+            }
+        )
 
     # -- lookups ---------------------------------------------------------------------------------
 
@@ -95,9 +120,16 @@ class Tree:
         number = self._inodes.number_of(node, path)
         device = stat.S_ISCHR(info.mode) or stat.S_ISBLK(info.mode)
         attributes = Attributes(
-            number, info.mode, info.size, info.uid, info.gid, info.mtime_ns,
-            fuse.FOREIGN if device else 0, encode_device(info.rdev), info.links,
-        )  # fmt: skip
+            number,
+            info.mode,
+            info.size,
+            info.uid,
+            info.gid,
+            info.mtime_ns,
+            fuse.FOREIGN if device else 0,
+            encode_device(info.rdev),
+            info.links,
+        )
         return Entry(attributes, SHORT_S, SHORT_S)
 
     def _node_entry(self, node: int) -> Entry:
@@ -167,9 +199,15 @@ class Tree:
         number = self._inodes.number_of(-home, path)
         flags = fuse.COVERED | (fuse.TERMINAL if path == TTY else 0)
         attributes = Attributes(
-            number, status.st_mode, status.st_size, status.st_uid, status.st_gid, flags=flags,
-            rdev=encode_device(status.st_rdev), links=status.st_nlink,
-        )  # fmt: skip
+            number,
+            status.st_mode,
+            status.st_size,
+            status.st_uid,
+            status.st_gid,
+            flags=flags,
+            rdev=encode_device(status.st_rdev),
+            links=status.st_nlink,
+        )
         return Entry(attributes, LONG_S, LONG_S)
 
     async def _find_home_entry(self, home: int, path: str) -> Entry:
@@ -195,8 +233,9 @@ class Tree:
             found = await asyncio.to_thread(_list_directory, self._find_root() / path)
             own = {
                 name: self._own_entry(home, below(name), status)
-                for name, status in found.items() if self._is_own(home, below(name))
-            }  # fmt: skip
+                for name, status in found.items()
+                if self._is_own(home, below(name))
+            }
             if not path:
                 own[TERMINALS] = self._home_entry(home, TERMINALS, _DIRECTORY)
         infos: list[FileInfo] = []
@@ -209,8 +248,9 @@ class Tree:
                     raise
         others = {
             info.name: self._home_entry(home, below(info.name), info)
-            for info in infos if not self._is_own(home, below(info.name))
-        }  # fmt: skip
+            for info in infos
+            if not self._is_own(home, below(info.name))
+        }
         return sorted({**others, **own}.items())
 
     # -- directories -----------------------------------------------------------------------------

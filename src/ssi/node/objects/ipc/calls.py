@@ -59,9 +59,15 @@ class Calls:
     """Judges System V IPC calls."""
 
     def __init__(
-        self, homes: IpcHomes, porter: Porter, objects: Objects, segments: Segments,
-        indexes: Indexes, rpc: Rpc, listener: Listener,
-    ) -> None:  # fmt: skip
+        self,
+        homes: IpcHomes,
+        porter: Porter,
+        objects: Objects,
+        segments: Segments,
+        indexes: Indexes,
+        rpc: Rpc,
+        listener: Listener,
+    ) -> None:
         self._homes = homes
         self._porter = porter
         self._objects = objects
@@ -109,9 +115,11 @@ class Calls:
         return await self._at_home(call, find, attempt)
 
     async def _at_home(
-        self, call: HeldCall, find: Callable[[], Awaitable[Home | None]],
+        self,
+        call: HeldCall,
+        find: Callable[[], Awaitable[Home | None]],
         attempt: Callable[[Home], Awaitable[Verdict | None]],
-    ) -> Verdict:  # fmt: skip
+    ) -> Verdict:
         """Repeat an attempt at the object's current home until a verdict comes."""
         while not self._listener.is_signalled(call):
             try:

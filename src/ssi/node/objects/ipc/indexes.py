@@ -80,17 +80,31 @@ def _sum(rows: list[list[int]], column: int) -> int:
 def _queues(rows: list[list[int]]) -> bytes:
     [most], [bytes_most], [queues_most] = map(_limits, ("msgmax", "msgmnb", "msgmni"))
     return _MSGINFO.pack(
-        len(rows), _sum(rows, MESSAGES), most, bytes_most, queues_most,
-        MESSAGE_SEGMENT, _sum(rows, BYTES), MESSAGE_SEGMENTS,
-    )  # fmt: skip
+        len(rows),
+        _sum(rows, MESSAGES),
+        most,
+        bytes_most,
+        queues_most,
+        MESSAGE_SEGMENT,
+        _sum(rows, BYTES),
+        MESSAGE_SEGMENTS,
+    )
 
 
 def _semaphores(rows: list[list[int]]) -> bytes:
     in_set, most, operations, sets = _limits("sem")
     return _SEMINFO.pack(
-        most, sets, most, most, in_set, operations, operations,
-        len(rows), SEMAPHORE_LARGEST, _sum(rows, SEMAPHORES),
-    )  # fmt: skip
+        most,
+        sets,
+        most,
+        most,
+        in_set,
+        operations,
+        operations,
+        len(rows),
+        SEMAPHORE_LARGEST,
+        _sum(rows, SEMAPHORES),
+    )
 
 
 def _memory(rows: list[list[int]]) -> bytes:

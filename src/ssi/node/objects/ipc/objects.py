@@ -66,9 +66,14 @@ class Objects:
     """This node's System V IPC objects."""
 
     def __init__(
-        self, homes: IpcHomes, porter: Porter, segments: Segments, heirs: Heirs,
-        undoers: Undoers, ics: Ics,
-    ) -> None:  # fmt: skip
+        self,
+        homes: IpcHomes,
+        porter: Porter,
+        segments: Segments,
+        heirs: Heirs,
+        undoers: Undoers,
+        ics: Ics,
+    ) -> None:
         self._homes = homes
         self._porter = porter
         self._segments = segments

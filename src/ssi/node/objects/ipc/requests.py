@@ -46,7 +46,7 @@ def _build_call(
     packed = caller.pack() + data
     return Frame(
         Type.CALL, FrameKind.IPC, operation, Flag.FORGOTTEN, end=end, data=packed, **fields
-    )  # fmt: skip
+    )
 
 
 def get(kind: Kind, key: int, size: int, flags: int, caller: Caller) -> Frame:

@@ -27,9 +27,15 @@ class Ipc:
     """Connects the parts of the System V IPC service."""
 
     def __init__(
-        self, cluster: Cluster, ics: Ics, rpc: Rpc, porter: Porter, taking: Taking,
-        foreign: Foreign, listener: Listener,
-    ) -> None:  # fmt: skip
+        self,
+        cluster: Cluster,
+        ics: Ics,
+        rpc: Rpc,
+        porter: Porter,
+        taking: Taking,
+        foreign: Foreign,
+        listener: Listener,
+    ) -> None:
         self._porter = porter
         self._routes = Routes(porter)
         homes = IpcHomes(cluster)

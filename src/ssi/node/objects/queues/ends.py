@@ -54,10 +54,14 @@ class Ends(FarEnds[End]):
         self._asked: dict[int, int] = {}
         """Nodes that the porter has asked for a request: their porters remember the answer."""
         self._tasks = Tasks()
-        self.answer = answer_by({
-            Op.TMPFILE: self._open, Op.RELEASE: self._release, Op.IOCTL: self._notify,
-            **dict.fromkeys((Op.RENAME, Op.RMDIR, Op.SYNCFS, Op.UNLINK), self._serve_name),
-        })  # fmt: skip
+        self.answer = answer_by(
+            {
+                Op.TMPFILE: self._open,
+                Op.RELEASE: self._release,
+                Op.IOCTL: self._notify,
+                **dict.fromkeys((Op.RENAME, Op.RMDIR, Op.SYNCFS, Op.UNLINK), self._serve_name),
+            }
+        )
 
     def take_over(self) -> None:
         """Resume the notifications that were pending under the previous ssid."""

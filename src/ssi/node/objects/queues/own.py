@@ -85,9 +85,12 @@ class Own:
         if flags & os.O_CREAT and flags & os.O_EXCL and self._homes.exists(name):
             return Opened(-errno.EEXIST)
         frame = Frame(
-            Type.CALL, Kind.QUEUE, Operation.OPEN, value=flags & os.O_ACCMODE,
+            Type.CALL,
+            Kind.QUEUE,
+            Operation.OPEN,
+            value=flags & os.O_ACCMODE,
             data=request.caller.pack() + unquote_to_bytes(name),
-        )  # fmt: skip
+        )
         opened = await self._porter.do(self._porter.owner(call.node), request.number, frame)
         if opened is LOST:
             return None
@@ -136,9 +139,7 @@ class Own:
     # -- this node's own processes ---------------------------------------------------------------
 
     async def _take_snapshot(self, number: int, *, is_inode: bool) -> Frame:
-        frame = Frame(
-            Type.CALL, Kind.QUEUE, Operation.LOOK, value=int(is_inode), result=number
-        )  # fmt: skip
+        frame = Frame(Type.CALL, Kind.QUEUE, Operation.LOOK, value=int(is_inode), result=number)
         return await self._porter.do_own(frame)
 
     async def replicate_change(self, inode: int) -> None:

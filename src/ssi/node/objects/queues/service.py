@@ -27,9 +27,15 @@ class Queues:
     """Connects the parts of the queue service."""
 
     def __init__(
-        self, cluster: Cluster, ics: Ics, launcher: Launcher, porter: Porter, rpc: Rpc,
-        device: Device, taking: Taking,
-    ) -> None:  # fmt: skip
+        self,
+        cluster: Cluster,
+        ics: Ics,
+        launcher: Launcher,
+        porter: Porter,
+        rpc: Rpc,
+        device: Device,
+        taking: Taking,
+    ) -> None:
         self._launcher = launcher
         self._porter = porter
         self._homes = Homes(cluster)

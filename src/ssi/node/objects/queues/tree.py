@@ -49,11 +49,17 @@ class Tree:
         self._homes = homes
         self._ends = ends
         self._rpc = rpc
-        self.answer = answer_by({
-            Op.LOOKUP: self._look_up, Op.GETATTR: self._stat, Op.READ: self._read,
-            Op.UNLINK: self._unlink, Op.READDIRPLUS: self._list, Op.CREATE: _refuse,
-            Op.MKNOD: _refuse,
-        })  # fmt: skip
+        self.answer = answer_by(
+            {
+                Op.LOOKUP: self._look_up,
+                Op.GETATTR: self._stat,
+                Op.READ: self._read,
+                Op.UNLINK: self._unlink,
+                Op.READDIRPLUS: self._list,
+                Op.CREATE: _refuse,
+                Op.MKNOD: _refuse,
+            }
+        )
 
     async def _fetch_file(self, name: str, home: Home) -> tuple[Attributes, bytes]:
         """Return the attributes and the contents of a queue's file; raises OSError."""
@@ -70,9 +76,13 @@ class Tree:
         text = file.text[:MAX_TEXT]
         here = home == self._homes.own
         attributes = Attributes(
-            _number_of(name, home), stat.S_IFREG | file.mode, len(text), file.uid, file.gid,
+            _number_of(name, home),
+            stat.S_IFREG | file.mode,
+            len(text),
+            file.uid,
+            file.gid,
             flags=fuse.ELSEWHERE if here else fuse.UNSIZED,
-        )  # fmt: skip
+        )
         return attributes, text
 
     def _find(self, number: int) -> tuple[str, Home]:

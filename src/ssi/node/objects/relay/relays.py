@@ -84,7 +84,7 @@ class Relays:
         """Have the porter run an operation on a state file; return the result or raise OSError."""
         call = Frame(
             Type.CALL, Kind.RELAY, operation, end=number, result=handle, data=os.fsencode(path)
-        )  # fmt: skip
+        )
         result = (await self._porter.do_own(call, [os.dup(fd)])).result
         if result < 0:
             raise OSError(-result, f"a relay: {os.strerror(-result)}")

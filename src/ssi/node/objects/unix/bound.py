@@ -61,12 +61,16 @@ def is_log_of(node: int, inode: int) -> bool:
 
 def list_in_run() -> list[str]:
     """Return the paths in this node's /run at which sockets accept connections or datagrams."""
-    return sorted({
-        path[1].decode() for one in list_reports(_SHOW_NAME | _SHOW_FILE)
-        # The proxy of another node's socket has no file.
-        if (one.state == LISTENS or one.kind == socket.SOCK_DGRAM) and any(one.attributes[_FILE])
-        and (path := _IN_RUN.fullmatch(one.attributes[_NAME]))
-    })  # fmt: skip
+    return sorted(
+        {
+            path[1].decode()
+            for one in list_reports(_SHOW_NAME | _SHOW_FILE)
+            # The proxy of another node's socket has no file.
+            if (one.state == LISTENS or one.kind == socket.SOCK_DGRAM)
+            and any(one.attributes[_FILE])
+            and (path := _IN_RUN.fullmatch(one.attributes[_NAME]))
+        }
+    )
 
 
 def list_reports(show: int, inode: int | None = None) -> Iterator[Report]:

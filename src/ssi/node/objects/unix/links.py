@@ -53,9 +53,14 @@ class LinkSpec(Value):
         """Return the porter's struct unix_connect, followed by `data` and the groups."""
         groups = b"".join(_NUMBER.pack(group) for group in self.peer.groups[:MOST_GROUPS])
         head = _SPEC.pack(
-            self.number, self.kind, _NONBLOCK if self.nonblock else 0,
-            self.peer.pid, self.peer.uid, self.peer.gid, len(groups) // _NUMBER.size,
-        )  # fmt: skip
+            self.number,
+            self.kind,
+            _NONBLOCK if self.nonblock else 0,
+            self.peer.pid,
+            self.peer.uid,
+            self.peer.gid,
+            len(groups) // _NUMBER.size,
+        )
         return head + data + groups
 
 

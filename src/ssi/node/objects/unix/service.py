@@ -244,9 +244,14 @@ class UnixSockets:
         if request.kind not in KINDS:
             raise ProtocolError(f"a socket of kind {request.kind}")
         spec = LinkSpec(
-            Role.CONNECT, secrets.randbits(ID_BITS), self._owner(call.node), request.kind,
-            request.client, nonblock=request.nonblock, name=request.name,
-        )  # fmt: skip
+            Role.CONNECT,
+            secrets.randbits(ID_BITS),
+            self._owner(call.node),
+            request.kind,
+            request.client,
+            nonblock=request.nonblock,
+            name=request.name,
+        )
         try:
             with any_pid(self._rpc.node, spec.peer.pid):
                 listening = await self._links.connect(spec, request.file)

@@ -46,10 +46,27 @@ class Body(Entry):
     """ssid's record of one body."""
 
     SAVED = (
-        "home", "serial", "phase", "before", "pid", "start_time", "parent", "tty", "pinned",
-        "devices", "foreground", "status", "job", "kept", "leaves", "doomed", "hangs_up", "handles",
-        "twins", "held",
-    )  # fmt: skip
+        "home",
+        "serial",
+        "phase",
+        "before",
+        "pid",
+        "start_time",
+        "parent",
+        "tty",
+        "pinned",
+        "devices",
+        "foreground",
+        "status",
+        "job",
+        "kept",
+        "leaves",
+        "doomed",
+        "hangs_up",
+        "handles",
+        "twins",
+        "held",
+    )
 
     home: int
     """The ghost's node; 0 if no ghost is left."""
@@ -234,18 +251,35 @@ def on_return(body: Body, new: Body) -> Body:
 def on_reclaim(body: Body, new: Body) -> Body:
     """The process arrives again, and replaces its remnant."""
     return replace(
-        body, id=new.id, home=new.home, tty=new.tty, pinned=new.pinned, phase=Phase.ARRIVING,
-        before=Phase.LEFT, leaves=False, has_left=False, change=CONTINUED, changes=(), closing=(),
-        reported=None, route=None,
-    )  # fmt: skip
+        body,
+        id=new.id,
+        home=new.home,
+        tty=new.tty,
+        pinned=new.pinned,
+        phase=Phase.ARRIVING,
+        before=Phase.LEFT,
+        leaves=False,
+        has_left=False,
+        change=CONTINUED,
+        changes=(),
+        closing=(),
+        reported=None,
+        route=None,
+    )
 
 
 def split_handles(body: Body) -> Body:
     """Return a record for the handles that a process has left here, and that keep their ghost."""
     return Body(
-        body.id, body.home, body.serial, Phase.OVER, job="", handles=body.handles, twins=body.twins,
+        body.id,
+        body.home,
+        body.serial,
+        Phase.OVER,
+        job="",
+        handles=body.handles,
+        twins=body.twins,
         closing=body.closing,
-    )  # fmt: skip
+    )
 
 
 def on_new_ghost(body: Body, new: Body) -> Body:

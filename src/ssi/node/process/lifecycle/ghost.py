@@ -69,9 +69,22 @@ class Ghost(Entry):
     """ssid's record of one ghost."""
 
     SAVED = (
-        "pid", "node", "start_time", "phase", "kind", "held", "adopted", "parent", "below",
-        "status", "left_by", "dropped", "users", "notify", "counts",
-    )  # fmt: skip
+        "pid",
+        "node",
+        "start_time",
+        "phase",
+        "kind",
+        "held",
+        "adopted",
+        "parent",
+        "below",
+        "status",
+        "left_by",
+        "dropped",
+        "users",
+        "notify",
+        "counts",
+    )
 
     pid: int
     node: int
@@ -276,9 +289,13 @@ def on_connect(ghost: Ghost, start_time: int) -> Ghost:
     if not ghost.lives:
         return ghost
     return replace(
-        _poll_now(ghost), phase=Phase.LIVES, start_time=start_time, connected=True, expected=False,
+        _poll_now(ghost),
+        phase=Phase.LIVES,
+        start_time=start_time,
+        connected=True,
+        expected=False,
         orders=(Tell(Order.STARTED), *ghost.orders),
-    )  # fmt: skip
+    )
 
 
 def on_seen(ghost: Ghost, poll: Poll, sight: Sight) -> Ghost:

@@ -41,9 +41,10 @@ class Users(Record):
         """Record the body's move from `old` to `new`; `open_at_old` stay open on the source."""
         others = self.others | {(old, fd) for fd in open_at_old}
         return replace(
-            self, closed=self.closed - self.list_open(new),
+            self,
+            closed=self.closed - self.list_open(new),
             others=frozenset(one for one in others if one[0] != new),
-        )  # fmt: skip
+        )
 
     def close(self, node: int, fd: int) -> Users:
         """Record that `node` has closed `fd`."""

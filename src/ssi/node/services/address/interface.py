@@ -48,8 +48,11 @@ def prepare(interface: str) -> None:
     for name in "all", interface:
         conf = SYSCTL / "conf" / name
         for key, value in (
-            ("rp_filter", 0), ("send_redirects", 0), ("arp_announce", 2), ("arp_ignore", 1)
-        ):  # fmt: skip
+            ("rp_filter", 0),
+            ("send_redirects", 0),
+            ("arp_announce", 2),
+            ("arp_ignore", 1),
+        ):
             (conf / key).write_text(str(value))
     # Other nodes answer from the addresses, too, and a node's own packets may come back.
     (SYSCTL / "conf" / interface / "accept_local").write_text("1")

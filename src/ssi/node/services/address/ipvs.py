@@ -120,11 +120,17 @@ class Ipvs(Netlink):
     def add(self, port: Port) -> None:
         """Balance a port, which has no node yet."""
         whole = struct.pack("=I", 128) if self._is_ipv6 else b"\xff" * 4
-        self._do(_NEW_SERVICE, nest(
-            _SERVICE, self._name(port), attribute(6, SCHEDULER.encode() + b"\0"),
-            attribute(7, struct.pack("=II", 0, 0xFFFFFFFF)), attribute(8, struct.pack("=I", 0)),
-            attribute(9, whole),
-        ))  # fmt: skip
+        self._do(
+            _NEW_SERVICE,
+            nest(
+                _SERVICE,
+                self._name(port),
+                attribute(6, SCHEDULER.encode() + b"\0"),
+                attribute(7, struct.pack("=II", 0, 0xFFFFFFFF)),
+                attribute(8, struct.pack("=I", 0)),
+                attribute(9, whole),
+            ),
+        )
 
     def remove(self, port: Port) -> None:
         """Stop balancing a port."""
@@ -144,9 +150,10 @@ class Ipvs(Netlink):
         """Route a port to a node, too, or change its weight."""
         limits = attribute(5, struct.pack("=I", 0)) + attribute(6, struct.pack("=I", 0))
         options = (
-            attribute(3, struct.pack("=I", _DIRECT)), attribute(4, struct.pack("=I", weight)),
+            attribute(3, struct.pack("=I", _DIRECT)),
+            attribute(4, struct.pack("=I", weight)),
             limits,
-        )  # fmt: skip
+        )
         try:
             self._change_dest(_NEW_DEST, port, node, *options)
         except FileExistsError:
@@ -170,9 +177,13 @@ class Ipvs(Netlink):
             self._do(_NEW_DAEMON, nest(_DAEMON, role, device, number, port))
 
     def add_connections(
-        self, interface: str, connections: Sequence[tuple[bytes, int]],
-        protocol: Protocol = Protocol.TCP, *, half_closed: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        interface: str,
+        connections: Sequence[tuple[bytes, int]],
+        protocol: Protocol = Protocol.TCP,
+        *,
+        half_closed: bool = False,
+    ) -> None:
         """Make the kernel route each of these existing connections to its node."""
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
             index = socket.if_nametoindex(interface)
@@ -196,10 +207,21 @@ class Ipvs(Netlink):
         addresses = client + self._own + self._pack_node(node)
         state = _ESTABLISHED if protocol is Protocol.TCP else _NORMAL
         flags, state = (_DIRECT | _INACTIVE, _FIN_WAIT) if half_closed else (_DIRECT, state)
-        return _SYNC_ENTRY.pack(
-            _IPV6 if self._is_ipv6 else 0, NUMBERS[protocol], _SYNC_ENTRY.size + len(addresses),
-            flags, state, client_port, port, port, 0, _USUAL_TIMEOUT,
-        ) + addresses  # fmt: skip
+        return (
+            _SYNC_ENTRY.pack(
+                _IPV6 if self._is_ipv6 else 0,
+                NUMBERS[protocol],
+                _SYNC_ENTRY.size + len(addresses),
+                flags,
+                state,
+                client_port,
+                port,
+                port,
+                0,
+                _USUAL_TIMEOUT,
+            )
+            + addresses
+        )
 
 
 def read_connections(address: str, protocol: Protocol, state: str = "") -> dict[bytes, int]:

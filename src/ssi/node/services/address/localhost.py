@@ -52,12 +52,14 @@ def render_table(state: State, own: int, addresses: Collection[str]) -> bytes:
     )
     others = (one for one in state.listeners.list_living(state.view) if one.node != own)
     paths = sorted((path, one.node) for one in others for path in one.paths)
-    return b"".join((
-        _HEAD.pack(own, len(addresses), len(ports), pack(loopback_alias(own, ipv6=True))),
-        *((MAPPED + pack(address))[-16:] for address in addresses),
-        struct.pack(f"={len(ports)}I", *ports),
-        *(bytes([node]) + os.fsencode(path) + b"\0" for path, node in paths),
-    ))  # fmt: skip
+    return b"".join(
+        (
+            _HEAD.pack(own, len(addresses), len(ports), pack(loopback_alias(own, ipv6=True))),
+            *((MAPPED + pack(address))[-16:] for address in addresses),
+            struct.pack(f"={len(ports)}I", *ports),
+            *(bytes([node]) + os.fsencode(path) + b"\0" for path, node in paths),
+        )
+    )
 
 
 class Localhost:
@@ -114,16 +116,22 @@ class Localhost:
                 # IPv4 has all of 127/8 in the table of local addresses, which comes first.
                 for ipv6, table in (False, LOCAL), (True, MAIN):
                     line.set_route(
-                        loopback_alias(node, ipv6=ipv6), self._interface, table,
+                        loopback_alias(node, ipv6=ipv6),
+                        self._interface,
+                        table,
                         source=loopback_alias(self._node, ipv6=ipv6),
                         gateway=node_address(node, ipv6=ipv6),
-                    )  # fmt: skip
+                    )
 
 
 def _end_orphans(living: Collection[int]) -> None:
     """Reset the connections with dead nodes: a client of localhost expects no silent peer."""
-    sockets.destroy([
-        one for _, one in sockets.list_all(sockets.CONNECTED)
-        if (node := find_node(one.other)) and node not in living
-        and one.other == loopback_alias(node, ipv6=is_ipv6(one.other))
-    ])  # fmt: skip
+    sockets.destroy(
+        [
+            one
+            for _, one in sockets.list_all(sockets.CONNECTED)
+            if (node := find_node(one.other))
+            and node not in living
+            and one.other == loopback_alias(node, ipv6=is_ipv6(one.other))
+        ]
+    )

@@ -21,9 +21,10 @@ def list_networks() -> Networks:
     with Routes() as line:
         found = [(device, ipaddress.IPv4Interface(one)) for device, one in line.list_ipv4()]
     return [
-        (device, own) for device, own in found
+        (device, own)
+        for device, own in found
         if own.network.prefixlen < 31 and not any(own.ip in network for network in _OWN)
-    ]  # fmt: skip
+    ]
 
 
 def find_card(address: str, networks: Networks) -> str:

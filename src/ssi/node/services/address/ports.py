@@ -52,9 +52,10 @@ def merge_ports(now: Ports, before: Ports, frozen: Set[Port], most: int = MAX_PO
     Beyond `most`, new ports are left out; only a privileged one displaces another.
     """
     found = sorted(
-        (port, place) for place in {*now, *before}
+        (port, place)
+        for place in {*now, *before}
         for port in {*now.get(place, ())} - frozen | {*before.get(place, ())} & frozen
-    )  # fmt: skip
+    )
     if len(found) > most:
         known = {port for some in before.values() for port in some}
         found.sort(key=lambda one: (one[0].number >= _UNPRIVILEGED, one[0] not in known))

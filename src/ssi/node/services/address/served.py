@@ -87,10 +87,14 @@ class Served:
 
     async def route(self, connections: Sequence[Connection], node: int) -> None:
         """Route TCP connections with this address to a node."""
-        await self._add_connections([
-            (pack(one.other) + PORTS.pack(one.other_port, one.own_port), node)
-            for one in connections if one.protocol is Protocol.TCP
-        ], Protocol.TCP)  # fmt: skip
+        await self._add_connections(
+            [
+                (pack(one.other) + PORTS.pack(one.other_port, one.own_port), node)
+                for one in connections
+                if one.protocol is Protocol.TCP
+            ],
+            Protocol.TCP,
+        )
 
     def renew(self, connections: Sequence[bytes], node: int, *, half_closed: bool) -> None:
         """Restart the timeouts of a node's TCP connections."""
@@ -103,15 +107,19 @@ class Served:
         """Route each of these connections to its node, and wait until the kernel does so."""
         if not connections:
             return
-        self._add_dests({
-            (Port(protocol, PORTS.unpack(one[-PORTS.size :])[1]), node) for one, node in connections
-        })  # fmt: skip
+        self._add_dests(
+            {
+                (Port(protocol, PORTS.unpack(one[-PORTS.size :])[1]), node)
+                for one, node in connections
+            }
+        )
         self._ipvs.add_connections(self._interface, connections, protocol)
         wanted = set(connections)
         await wait_until(
             lambda: wanted <= read_connections(self._address, protocol).items(),
-            timeout_s=KNOWN_S, step_s=AT_ONCE_S,
-        )  # fmt: skip
+            timeout_s=KNOWN_S,
+            step_s=AT_ONCE_S,
+        )
 
     def _add_dests(self, ends: Set[tuple[Port, int]]) -> None:
         """Put these ports and nodes into the table, without changing where new clients go.
@@ -143,10 +151,14 @@ class Served:
     async def route_datagrams(self, ports: Set[int], former: int, node: int) -> None:
         """Route the senders of datagrams to these ports from node `former` to `node`."""
         known = read_connections(self._address, Protocol.UDP)
-        await self._add_connections([
-            (one, node) for one, its in known.items()
-            if its == former and PORTS.unpack(one[-PORTS.size :])[1] in ports
-        ], Protocol.UDP)  # fmt: skip
+        await self._add_connections(
+            [
+                (one, node)
+                for one, its in known.items()
+                if its == former and PORTS.unpack(one[-PORTS.size :])[1] in ports
+            ],
+            Protocol.UDP,
+        )
 
     def balance(
         self, wanted: Mapping[Port, set[int]], living: frozenset[int], loads: Mapping[int, Load]
@@ -154,9 +166,11 @@ class Served:
         """Route each port to the wanted nodes, weighted by their loads."""
         now = self._ipvs.read()
         for port in sorted({*wanted, *now}):
-            self._route(port, now.get(port), choose_dests(
-                wanted.get(port, set()), living, loads, now.get(port, {})
-            ))  # fmt: skip
+            self._route(
+                port,
+                now.get(port),
+                choose_dests(wanted.get(port, set()), living, loads, now.get(port, {})),
+            )
 
     def _route(
         self, port: Port, now: Mapping[int, Dest] | None, weights: Mapping[int, int]

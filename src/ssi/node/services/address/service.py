@@ -108,9 +108,14 @@ class ClusterAddress:
     """Serves the cluster's addresses on this node."""
 
     def __init__(
-        self, settings: Settings, cluster: Cluster, ics: Ics, host: HostLine, list_loads: ListLoads,
+        self,
+        settings: Settings,
+        cluster: Cluster,
+        ics: Ics,
+        host: HostLine,
+        list_loads: ListLoads,
         connections: Connections,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._initial = settings.addresses
         self._interface = settings.interface
         self._cluster = cluster
@@ -242,8 +247,9 @@ class ClusterAddress:
         if any(excess) and not any(self._excess):
             logger.warning(
                 "other nodes reach only %d of this node's ports, and %d sockets in its own /run",
-                most, most // PORTS_PER_PATH,
-            )  # fmt: skip
+                most,
+                most // PORTS_PER_PATH,
+            )
         self._excess = excess
 
     async def _share_ports(self) -> None:
@@ -309,9 +315,11 @@ class ClusterAddress:
         """
         alone = {self._cluster.node}
         return {
-            port for its in moving.list_all() for port in its.ports
+            port
+            for its in moving.list_all()
+            for port in its.ports
             if its.source or self._find_listeners().get(port) == alone
-        }  # fmt: skip
+        }
 
     async def _follow(self) -> None:
         living = frozenset[int]()
@@ -414,8 +422,10 @@ class ClusterAddress:
         if len(connections) > MOST:
             logger.warning(
                 "the new director hears of %d of %d connections to %s; the others will end",
-                MOST, len(connections), address,
-            )  # fmt: skip
+                MOST,
+                len(connections),
+                address,
+            )
         return b"".join(connections[:MOST])
 
     async def _answer_route(self, request: RouteAtDirector, _: Call) -> None:

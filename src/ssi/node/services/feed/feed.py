@@ -67,13 +67,14 @@ def _render_sample(state: State, answers: Mapping[int, Answer]) -> Message:
     view = state.view
     return {
         "services": list(_list_services(state)),
-        "view": view.number, "init_node": view.init_node or 0,
+        "view": view.number,
+        "init_node": view.init_node or 0,
         "nodes": [
             {"node": node, "state": view.state_of(node), "usage": answers.get(node, NO_ANSWER)[0]}
             for node in sorted(view.nodes)
         ],
         "processes": [process for _, processes in answers.values() for process in processes],
-    }  # fmt: skip
+    }
 
 
 class Feed:

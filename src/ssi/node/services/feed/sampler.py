@@ -93,17 +93,23 @@ class Sampler:
 
     def _read_usage(self, now_s: float) -> Usage:
         counts = (
-            *parse_busy(read_record("/proc/stat")), count_disk(read_text("/proc/diskstats")),
+            *parse_busy(read_record("/proc/stat")),
+            count_disk(read_text("/proc/diskstats")),
             count_network(read_text("/proc/net/dev"), self._interface),
-        )  # fmt: skip
+        )
         busy, passed, disk, network = (
             self._rates.update(name, count, now_s) for name, count in enumerate(counts)
         )
         total, free = parse_meminfo(read_record("/proc/meminfo"))
         return Usage(
-            round(os.getloadavg()[0], 2), round(100 * busy / passed) if passed else 0,
-            (total - free) << 10, total << 10, round(disk), round(network), *_read_root(),
-        )  # fmt: skip
+            round(os.getloadavg()[0], 2),
+            round(100 * busy / passed) if passed else 0,
+            (total - free) << 10,
+            total << 10,
+            round(disk),
+            round(network),
+            *_read_root(),
+        )
 
     def _read_process(self, pid: int, now_s: float, pinned: set[int]) -> Process | None:
         directory = f"/proc/{pid}"
@@ -116,8 +122,16 @@ class Sampler:
         cpu = self._rates.update((pid, fields[START]), row.time_s, now_s)
         mark = read_mark(pid)
         return Process(
-            pid, row.ppid, self._node, origin_of(pid), uid, row.state, round(100 * cpu),
-            int(fields[PAGES]) * PAGE_KIB, pid in pinned,
-            make_printable(row.command[:MAX_COMMAND]), mark.lineage if mark else 0,
+            pid,
+            row.ppid,
+            self._node,
+            origin_of(pid),
+            uid,
+            row.state,
+            round(100 * cpu),
+            int(fields[PAGES]) * PAGE_KIB,
+            pid in pinned,
+            make_printable(row.command[:MAX_COMMAND]),
+            mark.lineage if mark else 0,
             self._ports.list_of(pid),
-        )  # fmt: skip
+        )

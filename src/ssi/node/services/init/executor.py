@@ -153,8 +153,11 @@ class Executor:
             if len(starts_s) == FAST and now_s - starts_s[0] < FAST_S:
                 logger.error(
                     "entry %s ends as soon as it begins: %d starts in %.0f s, again in %.0f s",
-                    task.entry.id, FAST, FAST_S, PAUSE_S,
-                )  # fmt: skip
+                    task.entry.id,
+                    FAST,
+                    FAST_S,
+                    PAUSE_S,
+                )
                 starts_s.clear()
                 await asyncio.sleep(PAUSE_S)
             starts_s.append(now_s)

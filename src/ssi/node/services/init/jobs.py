@@ -66,11 +66,16 @@ class Jobs:
         """The environment of the jobs that the cluster's init starts."""
         init = self._cluster.state.init
         return {
-            "PATH": PATH, "LANG": "C.UTF-8", "HOME": "/", "TERM": "linux",
-            "CONSOLE": f"/dev/{self._console}", "RUNLEVEL": init.level,
-            "PREVLEVEL": init.previous or "N", "INIT_VERSION": "ssi",
+            "PATH": PATH,
+            "LANG": "C.UTF-8",
+            "HOME": "/",
+            "TERM": "linux",
+            "CONSOLE": f"/dev/{self._console}",
+            "RUNLEVEL": init.level,
+            "PREVLEVEL": init.previous or "N",
+            "INIT_VERSION": "ssi",
             "SSI_NODE": str(self._cluster.node),
-        }  # fmt: skip
+        }
 
     async def run_entry(self, key: str, entry: Entry, mark: Mark | None = None) -> int:
         """Run the command of a line of inittab.ssi, as `run` does."""
@@ -79,9 +84,12 @@ class Jobs:
         return await self.run(key, argv, self.environment, mark)
 
     async def run(
-        self, key: str, argv: Sequence[str], environment: Mapping[str, str],
+        self,
+        key: str,
+        argv: Sequence[str],
+        environment: Mapping[str, str],
         mark: Mark | None = None,
-    ) -> int:  # fmt: skip
+    ) -> int:
         """Run `argv` to its end, or the job of that key that runs or has ended; return its status.
 
         Cancellation leaves the job alone.

@@ -49,9 +49,11 @@ def next_warning(planned_s: float, now_s: float) -> float:
 def describe(shutdown: Shutdown, now_s: float) -> str:
     """Return the warning that all users get."""
     left_s = shutdown.time - now_s
-    when = "NOW" if left_s < 1 else (
-        f"in {left_s / 60:.0f} minutes" if left_s >= 90 else f"in {left_s:.0f} seconds"
-    )  # fmt: skip
+    when = (
+        "NOW"
+        if left_s < 1
+        else (f"in {left_s / 60:.0f} minutes" if left_s >= 90 else f"in {left_s:.0f} seconds")
+    )
     text = f"\n{shutdown.text}" if shutdown.text else ""
     return f"The cluster is going down for {VERBS[shutdown.how]} {when}!{text}"
 
@@ -71,9 +73,10 @@ class ShutdownDriver:
         """Wait until this node has to leave; return when the node has left."""
         async with asyncio.TaskGroup() as group:
             following = [
-                group.create_task(self._follow()), group.create_task(self._obey()),
+                group.create_task(self._follow()),
+                group.create_task(self._obey()),
                 group.create_task(self._warn()),
-            ]  # fmt: skip
+            ]
             await asyncio.wait(following[:2], return_when=asyncio.FIRST_COMPLETED)
             for task in following:
                 task.cancel()

@@ -28,10 +28,16 @@ def list_rows(keepalive: Keepalive, view: View) -> list[tuple[object, ...]]:
         command = shlex.join((program.path, *program.args))
         where = slot.node if slot.is_held(view) else "-"
         text = f"{command}  (group {program.group})" if program.group else command
-        rows.append((
-            slot.number, show_state(slot, view), where, slot.pid or "-",
-            f"{slot.errors}/{program.max_errors}", text,
-        ))  # fmt: skip
+        rows.append(
+            (
+                slot.number,
+                show_state(slot, view),
+                where,
+                slot.pid or "-",
+                f"{slot.errors}/{program.max_errors}",
+                text,
+            )
+        )
     return rows
 
 
@@ -39,10 +45,19 @@ def dump_slot(slot: Slot, program: Program, view: View) -> Message:
     """Return all that is known of an instance."""
     held = slot.is_held(view)
     return {
-        "slot": slot.number, "state": show_state(slot, view), "node": slot.node if held else None,
-        "pid": slot.pid if held and slot.pid else None, "path": program.path,
-        "args": list(program.args), "user": program.user, "group": program.group or None,
-        "critical": program.critical, "floats": program.floats, "errors": slot.errors,
-        "error_limit": program.max_errors, "started": slot.started or None,
-        "first_died": slot.first_died or None, "last_died": slot.last_died or None,
-    }  # fmt: skip
+        "slot": slot.number,
+        "state": show_state(slot, view),
+        "node": slot.node if held else None,
+        "pid": slot.pid if held and slot.pid else None,
+        "path": program.path,
+        "args": list(program.args),
+        "user": program.user,
+        "group": program.group or None,
+        "critical": program.critical,
+        "floats": program.floats,
+        "errors": slot.errors,
+        "error_limit": program.max_errors,
+        "started": slot.started or None,
+        "first_died": slot.first_died or None,
+        "last_died": slot.last_died or None,
+    }

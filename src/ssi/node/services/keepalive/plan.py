@@ -128,9 +128,10 @@ def _list_candidates(keepalive: Keepalive, slot: Slot, program: Program, view: V
     taken = set()
     if program.spread is not Spread.FREE:
         taken = {
-            other.node for other in keepalive.slots
+            other.node
+            for other in keepalive.slots
             if other.program == slot.program and other.number != slot.number and other.is_held(view)
-        }  # fmt: skip
+        }
     nodes = [node for node in view.members if program.may_run_on(node) and node not in taken]
     if program.backups:
         nodes = [node for node in nodes if node in {program.favoured, *program.backups}]

@@ -33,9 +33,12 @@ def render_record(keepalive: Keepalive) -> Message:
     mode = Mode.ON if keepalive.mode is Mode.QUIESCED else keepalive.mode
     slots = [{"number": slot.number, "program": slot.program} for slot in keepalive.slots]
     return {
-        "version": VERSION, "mode": mode, "most": keepalive.most, "slots": slots,
+        "version": VERSION,
+        "mode": mode,
+        "most": keepalive.most,
+        "slots": slots,
         "programs": keepalive.programs,
-    }  # fmt: skip
+    }
 
 
 def parse_record(data: bytes) -> Keepalive:

@@ -89,9 +89,11 @@ def _read_file(root: Path, path: str, options: argparse.Namespace) -> tuple[Prog
         program = _read_config(root, file)
         if not isinstance(program, Program):
             raise UsageError(f"{file}: a group is no member of a group")
-        programs.append(dataclasses.replace(
-            program, name=secrets.token_hex(4), group=config.name, critical=member.critical
-        ))  # fmt: skip
+        programs.append(
+            dataclasses.replace(
+                program, name=secrets.token_hex(4), group=config.name, critical=member.critical
+            )
+        )
     return tuple(programs)
 
 
@@ -122,10 +124,14 @@ def _parse_options(options: argparse.Namespace) -> dict[str, Any]:
     )
     spread = (Spread.APART if options.n else Spread.EACH) if options.o else Spread.FREE
     return {
-        "nodes": nodes, "favoured": parse_node(options.F) if options.F else 0,
+        "nodes": nodes,
+        "favoured": parse_node(options.F) if options.F else 0,
         "backups": () if len(backups) < len(options.B or []) else tuple(map(parse_node, backups)),
-        "policy": policy, "spread": spread, "floats": options.U, **_parse_statuses(options.c or []),
-    }  # fmt: skip
+        "policy": policy,
+        "spread": spread,
+        "floats": options.U,
+        **_parse_statuses(options.c or []),
+    }
 
 
 def _parse_statuses(args: Sequence[str]) -> dict[str, int]:

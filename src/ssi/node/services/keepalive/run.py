@@ -198,13 +198,20 @@ class Run:
                 self._wanted_end = True
                 return 0
             environment = {
-                "PATH": PATH, "LANG": "C.UTF-8", "HOME": account.home, "USER": account.user,
-                "LOGNAME": account.user, "SSI_NODE": str(self._cluster.node),
-            }  # fmt: skip
+                "PATH": PATH,
+                "LANG": "C.UTF-8",
+                "HOME": account.home,
+                "USER": account.user,
+                "LOGNAME": account.user,
+                "SSI_NODE": str(self._cluster.node),
+            }
             start = Start(
-                [program.path, *program.args], environment,
-                uid=account.uid, gid=account.gid, groups=account.groups,
-            )  # fmt: skip
+                [program.path, *program.args],
+                environment,
+                uid=account.uid,
+                gid=account.gid,
+                groups=account.groups,
+            )
             process = await self._supervisor.start(self._key, start, standard, self._mark)
         finally:
             os.close(standard[0])

@@ -218,6 +218,11 @@ def describe(process: Process, now_s: float, moved_s: float | None) -> Job:
     """Return the figures of a process that a choice needs; `moved_s` is its arrival time."""
     start_s = process.first_s if moved_s is None else moved_s
     return Job(
-        process.pid, process.wanted, process.ran_s, now_s - start_s, process.memory_mib,
-        has_moved=moved_s is not None, is_worker=process.is_worker,
-    )  # fmt: skip
+        process.pid,
+        process.wanted,
+        process.ran_s,
+        now_s - start_s,
+        process.memory_mib,
+        has_moved=moved_s is not None,
+        is_worker=process.is_worker,
+    )

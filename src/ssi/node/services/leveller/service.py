@@ -145,9 +145,12 @@ class Leveller:
         self._placing.programs.local = await by_own_thread(find_local)
         async with asyncio.TaskGroup() as group:
             for work in (
-                self.loads.run(), self._watch(), self._watch_forks(), self._level(),
+                self.loads.run(),
+                self._watch(),
+                self._watch_forks(),
+                self._level(),
                 _prepare(self.loads),
-            ):  # fmt: skip
+            ):
                 group.create_task(work)
 
     def _is_away(self, pid: int) -> bool:
@@ -435,10 +438,12 @@ class Leveller:
 
     async def _find_standing(self, pid: int) -> Standing:
         return Standing(
-            self._cluster.node, find_setting(self._cluster).includes(self._cluster.node),
-            await self._is_subject(pid), await self._find_obstacles(pid),
+            self._cluster.node,
+            find_setting(self._cluster).includes(self._cluster.node),
+            await self._is_subject(pid),
+            await self._find_obstacles(pid),
             self._describe(pid) if pid in self.loads.meter.processes else None,
-        )  # fmt: skip
+        )
 
 
 async def _prepare(loads: Loads) -> None:

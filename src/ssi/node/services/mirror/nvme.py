@@ -50,9 +50,12 @@ def serve(export: Export, device: Path) -> None:
     _configure(system / "namespaces/1", device_path=device, device_uuid=uuid, enable=1)
     if not any(port.glob("subsystems/*")):
         _configure(
-            port, addr_trtype="tcp", addr_adrfam="ipv4", addr_traddr=node_address(export.node),
+            port,
+            addr_trtype="tcp",
+            addr_adrfam="ipv4",
+            addr_traddr=node_address(export.node),
             addr_trsvcid=export.port,
-        )  # fmt: skip
+        )
     link.symlink_to(system)
 
 

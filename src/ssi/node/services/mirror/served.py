@@ -142,7 +142,10 @@ class ServedDisk(root.Disk):
 
 def _hang_up(spared: int) -> None:
     """End the connections to all servers but one, which NVMe would trust until its timeout."""
-    sockets.destroy([
-        one for _, one in sockets.list_all(sockets.CONNECTED)
-        if one.other_port == ROOT_PORT and one.other != node_address(spared)
-    ])  # fmt: skip
+    sockets.destroy(
+        [
+            one
+            for _, one in sockets.list_all(sockets.CONNECTED)
+            if one.other_port == ROOT_PORT and one.other != node_address(spared)
+        ]
+    )

@@ -14,10 +14,24 @@ from ssi.node.cluster.state.mounts import MAX_TEXT, Mount
 
 EVERY_NODE = tuple(range(1, MAX_NODE + 1))
 
-BUILT_IN = frozenset({
-    "/", "/proc", "/sys", "/sys/kernel/config", "/dev", "/dev/pts", "/dev/shm", "/dev/mqueue",
-    "/devfs", "/run", "/run/lock", "/run/node", "/run/shm", "/cluster",
-})  # fmt: skip
+BUILT_IN = frozenset(
+    {
+        "/",
+        "/proc",
+        "/sys",
+        "/sys/kernel/config",
+        "/dev",
+        "/dev/pts",
+        "/dev/shm",
+        "/dev/mqueue",
+        "/devfs",
+        "/run",
+        "/run/lock",
+        "/run/node",
+        "/run/shm",
+        "/cluster",
+    }
+)
 """The ramdisk provides these directories (make-userland)."""
 
 _TAG = re.compile("(PART)?(UUID|LABEL)=|ID=")

@@ -73,9 +73,10 @@ class MountService:
         self.local = LocalMounts(launcher)
         self._booting: asyncio.Task[None] | None = None
         ics.serve(
-            Follow.answered_by(self._on_follow), MountOwn.answered_by(self._on_own),
+            Follow.answered_by(self._on_follow),
+            MountOwn.answered_by(self._on_own),
             FindUser.answered_by(self._on_find_user),
-        )  # fmt: skip
+        )
 
     async def boot(self) -> None:
         """Mount fstab and the shared mounts, once a boot."""

@@ -58,9 +58,13 @@ class Control:
         """The moves, by moved process and writing thread."""
         self._readings = Readings[bytes]()
         self.answers: Mapping[int, Callable[[Request, ControlPlace], Awaitable[bytes]]] = {
-            Op.LOOKUP: self._look_up, Op.GETATTR: self._stat, Op.SETATTR: self._stat,
-            Op.READ: self._read, Op.WRITE: self._write, Op.READDIRPLUS: _list,
-        }  # fmt: skip
+            Op.LOOKUP: self._look_up,
+            Op.GETATTR: self._stat,
+            Op.SETATTR: self._stat,
+            Op.READ: self._read,
+            Op.WRITE: self._write,
+            Op.READDIRPLUS: _list,
+        }
         """Handlers that differ from the rest of /proc: each returns a body, or raises OSError."""
 
     @staticmethod

@@ -33,25 +33,61 @@ NAMES = {
     **dict.fromkeys(("cwd", "exe", "root"), LINK),
     **dict.fromkeys(("fd", "fdinfo", "ns"), OWNERS_DIRECTORY),
     "task": DIRECTORY,
-    **dict.fromkeys((
-        "auxv", "io", "maps", "mountinfo", "mounts", "mountstats", "personality",
-        "smaps", "smaps_rollup", "stack", "syscall",
-    ), OWNERS),
-    **dict.fromkeys((
-        "cgroup", "coredump_filter", "gid_map", "limits", "loginuid", "oom_adj", "oom_score",
-        "oom_score_adj", "projid_map", "sched", "schedstat", "sessionid", "setgroups", "timers",
-        "uid_map", "wchan",
-    ), FILES),
+    **dict.fromkeys(
+        (
+            "auxv",
+            "io",
+            "maps",
+            "mountinfo",
+            "mounts",
+            "mountstats",
+            "personality",
+            "smaps",
+            "smaps_rollup",
+            "stack",
+            "syscall",
+        ),
+        OWNERS,
+    ),
+    **dict.fromkeys(
+        (
+            "cgroup",
+            "coredump_filter",
+            "gid_map",
+            "limits",
+            "loginuid",
+            "oom_adj",
+            "oom_score",
+            "oom_score_adj",
+            "projid_map",
+            "sched",
+            "schedstat",
+            "sessionid",
+            "setgroups",
+            "timers",
+            "uid_map",
+            "wchan",
+        ),
+        FILES,
+    ),
     **dict.fromkeys((GOTO, CANTMOVE), LINK),
-}  # fmt: skip
+}
 """The names that a process's directory may have, and their modes."""
 
 _ORDER = list(NAMES)
 
 NAMESPACES = (
-    "cgroup", "ipc", "mnt", "net", "pid", "pid_for_children", "time", "time_for_children", "user",
+    "cgroup",
+    "ipc",
+    "mnt",
+    "net",
+    "pid",
+    "pid_for_children",
+    "time",
+    "time_for_children",
+    "user",
     "uts",
-)  # fmt: skip
+)
 
 SYSTEM = ("loadavg", "meminfo", "stat", "cpuinfo")
 """Files of the root that tell of the whole cluster."""
@@ -90,9 +126,7 @@ class Place:
         """The number for the kernel."""
         first = _ORDER.index(self.name) + 1 if self.name else 0
         second = _ORDER.index(self.below) + 1 if self.below else 0
-        return (
-            _FOREIGN << _KIND | self.pid << 38 | first << 32 | (self.number + 1) << 6 | second
-        )  # fmt: skip
+        return _FOREIGN << _KIND | self.pid << 38 | first << 32 | (self.number + 1) << 6 | second
 
     @property
     def path(self) -> str:
@@ -135,9 +169,11 @@ def place_of(node: int) -> Place | None:
         return None
     first, second = node >> 32 & 63, node & 63
     return Place(
-        node >> 38 & 0x3FFFFF, _ORDER[first - 1] if first else "", (node >> 6 & 0x3FFFFFF) - 1,
+        node >> 38 & 0x3FFFFF,
+        _ORDER[first - 1] if first else "",
+        (node >> 6 & 0x3FFFFFF) - 1,
         _ORDER[second - 1] if second else "",
-    )  # fmt: skip
+    )
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -120,9 +120,11 @@ def merge_cpuinfo(texts: Sequence[str], _: str) -> str:
 
 
 MERGE = {
-    "loadavg": merge_loadavg, "stat": merge_stat, "meminfo": merge_meminfo,
+    "loadavg": merge_loadavg,
+    "stat": merge_stat,
+    "meminfo": merge_meminfo,
     "cpuinfo": merge_cpuinfo,
-}  # fmt: skip
+}
 
 
 def _read_own() -> Mapping[str, str]:

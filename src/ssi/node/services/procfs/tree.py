@@ -95,11 +95,16 @@ class Tree:
         self._sizes: dict[Place, int] = {}
         """The sizes of the files of TABLE that the kernel may have cached."""
         self._modes: dict[str, int] = {}
-        self._answer = answer_by({
-            Op.LOOKUP: self._answer_lookup, Op.GETATTR: self._stat,
-            Op.READLINK: self._read_link, Op.READ: self._answer_read, Op.OPENDIR: self._open,
-            Op.READDIRPLUS: self._list,
-        })  # fmt: skip
+        self._answer = answer_by(
+            {
+                Op.LOOKUP: self._answer_lookup,
+                Op.GETATTR: self._stat,
+                Op.READLINK: self._read_link,
+                Op.READ: self._answer_read,
+                Op.OPENDIR: self._open,
+                Op.READDIRPLUS: self._list,
+            }
+        )
 
     async def answer(self, request: Request) -> bytes:
         """Return the body of the answer; raises OSError."""
@@ -190,9 +195,14 @@ class Tree:
         elif place.is_tabled:
             size, flags, attributes_s = len(self._render(place, node, row)), 0, LONG_S
         attributes = Attributes(
-            place.node, place.mode, size, row.memory.uid, row.memory.gid,
-            max(0, int(boot_time() + ticks / HZ)) * fuse.NANO, flags,
-        )  # fmt: skip
+            place.node,
+            place.mode,
+            size,
+            row.memory.uid,
+            row.memory.gid,
+            max(0, int(boot_time() + ticks / HZ)) * fuse.NANO,
+            flags,
+        )
         return Entry(attributes, name_s, attributes_s, row.start)
 
     async def _look_up(self, request: Request) -> Entry:
@@ -275,9 +285,10 @@ class Tree:
             names = [(name, mode) for name, mode in NAMES.items() if _exists(name)]
         elif place.name == "task" and place.number >= 0:
             names = [
-                (name, mode) for name, mode in NAMES.items()
+                (name, mode)
+                for name, mode in NAMES.items()
                 if name not in {"fd", "fdinfo", "ns", "task", "where", GOTO, CANTMOVE}
-            ]  # fmt: skip
+            ]
         else:
             found = await ask_names(self._ics, node, place, request.uid)
             mode = {"task": DIRECTORY, "fdinfo": FILES}.get(place.name, LINK)

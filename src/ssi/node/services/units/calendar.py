@@ -12,10 +12,19 @@ from ssi.common.errors import UsageError
 from ssi.common.wire import Value
 
 _WORDS = {
-    "minutely": "*:*", "hourly": "*:0", "daily": "0:0", "weekly": "Mon", "monthly": "*-1",
-    "yearly": "1-1", "annually": "1-1", "quarterly": "1,4,7,10-1", "semiannually": "1,7-1",
-    "semi-annually": "1,7-1", "biannually": "1,7-1", "bi-annually": "1,7-1",
-}  # fmt: skip
+    "minutely": "*:*",
+    "hourly": "*:0",
+    "daily": "0:0",
+    "weekly": "Mon",
+    "monthly": "*-1",
+    "yearly": "1-1",
+    "annually": "1-1",
+    "quarterly": "1,4,7,10-1",
+    "semiannually": "1,7-1",
+    "semi-annually": "1,7-1",
+    "biannually": "1,7-1",
+    "bi-annually": "1,7-1",
+}
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _NUMBERS = {name: str(number) for number, day in enumerate(_DAYS) for name in (day, day[:3])}
 _EVENT = re.compile(
@@ -83,11 +92,15 @@ def parse_event(text: str) -> Event:
         names = (weekdays or "*").lower().rstrip(",").replace("-", "..")
         numbers = re.sub("[a-z]+", lambda name: _NUMBERS.get(name[0], name[0]), names)
         return Event(
-            _parse_part(numbers, 0, 6), _parse_years(year or "*"),
-            _parse_part(month or "*", 1, 12), _parse_part(day or "*", 1, 31, backwards=how == "~"),
-            _parse_part(hour or "0", 0, 23), _parse_part(minute or "0", 0, 59),
-            _parse_seconds(second or "0"), zone or "",
-        )  # fmt: skip
+            _parse_part(numbers, 0, 6),
+            _parse_years(year or "*"),
+            _parse_part(month or "*", 1, 12),
+            _parse_part(day or "*", 1, 31, backwards=how == "~"),
+            _parse_part(hour or "0", 0, 23),
+            _parse_part(minute or "0", 0, 59),
+            _parse_seconds(second or "0"),
+            zone or "",
+        )
     except (ValueError, OverflowError):
         raise UsageError(f"OnCalendar={text} is no calendar event") from None
 

@@ -22,9 +22,12 @@ from ssi.node.services.units.syntax import expand_specifiers, parse_unit
 from ssi.node.services.units.unit import Unit
 
 DIRECTORIES = (
-    "etc/systemd/system", "run/systemd/system", "run/systemd/generator",
-    "usr/local/lib/systemd/system", "usr/lib/systemd/system",
-)  # fmt: skip
+    "etc/systemd/system",
+    "run/systemd/system",
+    "run/systemd/generator",
+    "usr/local/lib/systemd/system",
+    "usr/lib/systemd/system",
+)
 KINDS = ("service", "socket", "timer", "target")
 LEVELS = "2345"
 BOOT = ("default", "multi-user", "graphical", "basic", "sockets", "timers")
@@ -34,17 +37,50 @@ EARLY = "etc/systemd/system/sysinit.target.wants"
 """The early units. systemd's own, which the ramdisk replaces, have their links in /usr."""
 
 REACHED = (
-    *BOOT, "sysinit", "paths", "slices", "swap", "network*", "local-fs*", "remote-*", "nss-*",
-    "time-*", "syslog", "rpcbind", "getty*", "cryptsetup*", "mail-transport-agent",
-)  # fmt: skip
+    *BOOT,
+    "sysinit",
+    "paths",
+    "slices",
+    "swap",
+    "network*",
+    "local-fs*",
+    "remote-*",
+    "nss-*",
+    "time-*",
+    "syslog",
+    "rpcbind",
+    "getty*",
+    "cryptsetup*",
+    "mail-transport-agent",
+)
 """The targets that a node has reached when it is up. A boot starts the units that they want."""
 
 OF_NODE = (
-    "systemd-*", "getty*", "serial-getty@*", "user@*", "udev*", "kmod*", "modprobe@*", "iscsid.*",
-    "open-iscsi.*", "multipath*", "dm-event.*", "lvm2-*", "mdadm*", "mdcheck*", "mdmonitor*",
-    "e2scrub*", "networking.*", "shutdown.target", "umount.target", "rescue.*", "emergency.*",
-    "blk-availability.*", "nftables.*", "*-wait-online.*",
-)  # fmt: skip
+    "systemd-*",
+    "getty*",
+    "serial-getty@*",
+    "user@*",
+    "udev*",
+    "kmod*",
+    "modprobe@*",
+    "iscsid.*",
+    "open-iscsi.*",
+    "multipath*",
+    "dm-event.*",
+    "lvm2-*",
+    "mdadm*",
+    "mdcheck*",
+    "mdmonitor*",
+    "e2scrub*",
+    "networking.*",
+    "shutdown.target",
+    "umount.target",
+    "rescue.*",
+    "emergency.*",
+    "blk-availability.*",
+    "nftables.*",
+    "*-wait-online.*",
+)
 """Units whose work the ramdisk does, and that would disturb it."""
 
 PULLING = ("Requires", "BindsTo", "Wants")
@@ -174,10 +210,13 @@ class Catalog:
         for key in "Wants", "Requires":
             settings.setdefault(f"Unit.{key}", []).extend(self._list_linked(name, key.lower()))
         return Unit(
-            name, tuple(f"/{one.relative_to(self._root)}" for one in (path, *added)),
-            {key: tuple(expand_specifiers(value, name, self._facts) for value in values)
-             for key, values in settings.items()},
-        )  # fmt: skip
+            name,
+            tuple(f"/{one.relative_to(self._root)}" for one in (path, *added)),
+            {
+                key: tuple(expand_specifiers(value, name, self._facts) for value in values)
+                for key, values in settings.items()
+            },
+        )
 
     @functools.cached_property
     def _facts(self) -> dict[str, str]:
@@ -223,9 +262,10 @@ class Catalog:
         script = f"/etc/init.d/{path.name}"
         return _SCRIPT.format(
             description="LSB: " + header.get("Short-Description", path.name).replace("%", "%%"),
-            after=" ".join(complete_name(word) for word in after if word[0] != "$"), path=script,
+            after=" ".join(complete_name(word) for word in after if word[0] != "$"),
+            path=script,
             reload=f"{script} reload" if re.search(r"(?<!-)\breload\b", text) else "",
-        )  # fmt: skip
+        )
 
     def list_related(self, unit: Unit, *keys: str) -> list[str]:
         """Return the units in the settings `keys`, as far as ssid runs them."""
@@ -259,11 +299,14 @@ class Catalog:
         is_socket = unit.kind == "socket"
         beside = self.resolve(unit.one("Service")) if is_socket and unit.one("Service") else ""
         return Links(
-            tuple(after), (*self.list_related(unit, "Before"), *filter(None, [beside])),
+            tuple(after),
+            (*self.list_related(unit, "Before"), *filter(None, [beside])),
             tuple(self.list_related(unit, "Requires", "BindsTo", "Requisite")),
-            tuple(self.list_related(unit, "Requires", "BindsTo", "PartOf")), beside,
-            unit.name in self._early, tuple(self.list_related(unit, "Conflicts")),
-        )  # fmt: skip
+            tuple(self.list_related(unit, "Requires", "BindsTo", "PartOf")),
+            beside,
+            unit.name in self._early,
+            tuple(self.list_related(unit, "Conflicts")),
+        )
 
     def _list_wanted(self, target: str) -> list[str]:
         """Return the units that a reached target wants."""

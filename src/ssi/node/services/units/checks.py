@@ -12,18 +12,53 @@ from ssi.node.services.units.syntax import parse_flag, parse_signal, parse_span
 from ssi.node.services.units.unit import Unit
 
 HONOURED = {
-    *execution.HONOURED, *sandbox.HONOURED, *sockets.HONOURED, *timers.HONOURED,
+    *execution.HONOURED,
+    *sandbox.HONOURED,
+    *sockets.HONOURED,
+    *timers.HONOURED,
     *COMMANDS.values(),
     *(kind + name for kind in ("Condition", "Assert") for name in conditions.TESTS),
-    "Description", "Documentation", "SourcePath", "Wants", "Requires", "BindsTo", "PartOf", "After",
-    "Before", "DefaultDependencies", "RequiresMountsFor", "ReloadPropagatedFrom", "Sockets",
-    "PropagatesReloadTo", "RefuseManualStart", "RefuseManualStop", "StartLimitIntervalSec",
-    "StartLimitInterval", "StartLimitBurst", "Type", "RemainAfterExit", "PIDFile",
-    "Restart", "RestartSec", "RestartPreventExitStatus", "RestartForceExitStatus", "RuntimeMaxSec",
-    "SuccessExitStatus", "TimeoutSec", "TimeoutStartSec", "TimeoutStopSec", "KillMode",
-    "KillSignal", "SendSIGKILL", "NotifyAccess", "ReloadSignal", "WatchdogSec", "WatchdogSignal",
-    "OnFailure", "Conflicts",
-}  # fmt: skip
+    "Description",
+    "Documentation",
+    "SourcePath",
+    "Wants",
+    "Requires",
+    "BindsTo",
+    "PartOf",
+    "After",
+    "Before",
+    "DefaultDependencies",
+    "RequiresMountsFor",
+    "ReloadPropagatedFrom",
+    "Sockets",
+    "PropagatesReloadTo",
+    "RefuseManualStart",
+    "RefuseManualStop",
+    "StartLimitIntervalSec",
+    "StartLimitInterval",
+    "StartLimitBurst",
+    "Type",
+    "RemainAfterExit",
+    "PIDFile",
+    "Restart",
+    "RestartSec",
+    "RestartPreventExitStatus",
+    "RestartForceExitStatus",
+    "RuntimeMaxSec",
+    "SuccessExitStatus",
+    "TimeoutSec",
+    "TimeoutStartSec",
+    "TimeoutStopSec",
+    "KillMode",
+    "KillSignal",
+    "SendSIGKILL",
+    "NotifyAccess",
+    "ReloadSignal",
+    "WatchdogSec",
+    "WatchdogSignal",
+    "OnFailure",
+    "Conflicts",
+}
 
 INVALID = "Invalid"
 """The section that keeps the skipped lines."""
@@ -31,8 +66,10 @@ INVALID = "Invalid"
 _TO_SYSLOG = {"journal", "syslog", "inherit", "socket", "null", *execution.OUTPUTS}
 _VALUES = {
     "Type": {"simple", "exec", "idle", "forking", "oneshot", "notify", "notify-reload"},
-    "StandardInput": {"null", "socket"}, "StandardOutput": _TO_SYSLOG, "StandardError": _TO_SYSLOG,
-}  # fmt: skip
+    "StandardInput": {"null", "socket"},
+    "StandardOutput": _TO_SYSLOG,
+    "StandardError": _TO_SYSLOG,
+}
 """The settings of which ssid honours only some values."""
 
 

@@ -68,9 +68,14 @@ class Commands:
         await self._supervisor.wait(process)
 
     async def start(
-        self, key: str, unit: Unit, command: Command, mark: Mark, variables: Mapping[str, str],
+        self,
+        key: str,
+        unit: Unit,
+        command: Command,
+        mark: Mark,
+        variables: Mapping[str, str],
         sockets: Sockets | None,
-    ) -> Process:  # fmt: skip
+    ) -> Process:
         """Start a command; `sockets` is None unless it is ExecStart=. Raises OSError, SsiError."""
         fds = [fd for _, fd in sockets or ()]
         is_inetd = bool(fds) and unit.one("StandardInput") == "socket"

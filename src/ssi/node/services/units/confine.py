@@ -102,8 +102,10 @@ def _make_mounts(mounts: list[list[str]]) -> None:
         # An earlier step may have hidden the path.
         if os.path.lexists(path) or tree >= 0 or how == "link":
             _mount(path, how, argument, tree)
-        elif not any(other[1] in {"hide", "tmpfs", "proc"} and path.startswith(f"{other[0][1]}/")
-                     for other in steps):  # fmt: skip
+        elif not any(
+            other[1] in {"hide", "tmpfs", "proc"} and path.startswith(f"{other[0][1]}/")
+            for other in steps
+        ):
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
     for (_, path, *_), how, argument, _ in steps:
         if how == "tmpfs" and "ro" in argument.split(","):

@@ -39,9 +39,12 @@ IN_USE = Path("/run/.units")
 CONFINE = (f"{BIN}/python3", "/usr/lib/ssi/src/ssi/node/services/units/confine.py")
 
 DIRECTORIES = {
-    "RuntimeDirectory": "/run", "StateDirectory": "/var/lib", "CacheDirectory": "/var/cache",
-    "LogsDirectory": "/var/log", "ConfigurationDirectory": "/etc",
-}  # fmt: skip
+    "RuntimeDirectory": "/run",
+    "StateDirectory": "/var/lib",
+    "CacheDirectory": "/var/cache",
+    "LogsDirectory": "/var/log",
+    "ConfigurationDirectory": "/etc",
+}
 
 LIMITS = (  # noqa: SIM905 - in the order of their numbers; the last one, RTTIME, holds the mark
     "CPU FSIZE DATA STACK CORE RSS NPROC NOFILE MEMLOCK AS LOCKS SIGPENDING MSGQUEUE NICE RTPRIO"
@@ -51,12 +54,27 @@ _FILES, _MOST_FILES = (1024, 524288), 1 << 20
 OUTPUTS = {"file": 0, "append": os.O_APPEND, "truncate": os.O_TRUNC}
 
 HONOURED = {
-    *DIRECTORIES, *(f"{key}Mode" for key in DIRECTORIES), *(f"Limit{name}" for name in LIMITS),
-    "RuntimeDirectoryPreserve", "User", "Group", "SupplementaryGroups", "DynamicUser", "UMask",
-    "Environment", "EnvironmentFile", "UnsetEnvironment", "WorkingDirectory", "Nice",
-    "IgnoreSIGPIPE", "PermissionsStartOnly", "StandardInput", "StandardOutput", "StandardError",
+    *DIRECTORIES,
+    *(f"{key}Mode" for key in DIRECTORIES),
+    *(f"Limit{name}" for name in LIMITS),
+    "RuntimeDirectoryPreserve",
+    "User",
+    "Group",
+    "SupplementaryGroups",
+    "DynamicUser",
+    "UMask",
+    "Environment",
+    "EnvironmentFile",
+    "UnsetEnvironment",
+    "WorkingDirectory",
+    "Nice",
+    "IgnoreSIGPIPE",
+    "PermissionsStartOnly",
+    "StandardInput",
+    "StandardOutput",
+    "StandardError",
     "SyslogIdentifier",
-}  # fmt: skip
+}
 
 ADD_ACCOUNT = """\
 getent passwd "$1" >/dev/null && exit
@@ -119,8 +137,9 @@ def make_directories(unit: Unit) -> None:
             path.chmod(unit.number(f"{key}Mode", "755", 8))
             owner = path.stat()
             if key != "ConfigurationDirectory" and (owner.st_uid, owner.st_gid) != (
-                account.uid, account.gid,
-            ):  # fmt: skip
+                account.uid,
+                account.gid,
+            ):
                 _give_away(os.fspath(path), account)
     for top in ("/tmp", "/var/tmp") if has_private_tmp(unit) else ():
         private = Path(top, _name_private(unit))
@@ -217,13 +236,18 @@ def make_program(
         account = Account("root", 0, 0, (0,), "/root")
     sandbox = {} if is_free else describe_sandbox(unit, account.uid, own, _name_private(unit))
     program = Program(
-        [path, *[name] * ("@" not in command.flags or not words), *words], environment,
+        [path, *[name] * ("@" not in command.flags or not words), *words],
+        environment,
         cwd if not directory.startswith("-") or Path(cwd).is_dir() else "/",
-        account.uid, account.gid, account.groups, unit.number("UMask", "22", 8),
-        unit.number("Nice", "0"), named=True,
+        account.uid,
+        account.gid,
+        account.groups,
+        unit.number("UMask", "22", 8),
+        unit.number("Nice", "0"),
+        named=True,
         ignored=unit.flag("IgnoreSIGPIPE", default=True) << signal.SIGPIPE - 1,
         no_new_privileges=not is_free and any(map(unit.flag, ("NoNewPrivileges", "DynamicUser"))),
-    )  # fmt: skip
+    )
     if not sandbox and "LISTEN_FDS" not in environment:
         return program
     spec = json.dumps({**vars(program), "argv": (), **sandbox})

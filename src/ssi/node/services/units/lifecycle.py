@@ -29,10 +29,14 @@ _CLEAN_SIGNALS = {-signal.SIGHUP, -signal.SIGINT, -signal.SIGTERM, -signal.SIGPI
 _ABNORMAL = {"signal", TIMEOUT, WATCHDOG}
 _FAILURES = {"exit-code", "protocol", "resources", *_ABNORMAL}
 RESTARTS = {
-    "no": set[str](), "always": {SUCCESS, *_FAILURES}, "on-success": {SUCCESS},
-    "on-failure": _FAILURES, "on-abnormal": _ABNORMAL, "on-abort": {"signal"},
+    "no": set[str](),
+    "always": {SUCCESS, *_FAILURES},
+    "on-success": {SUCCESS},
+    "on-failure": _FAILURES,
+    "on-abnormal": _ABNORMAL,
+    "on-abort": {"signal"},
     "on-watchdog": {WATCHDOG},
-}  # fmt: skip
+}
 """The results after which each value of Restart= starts the unit again."""
 
 
@@ -61,18 +65,30 @@ class Phase(enum.StrEnum):
 
 
 COMMANDS = {
-    Phase.CONDITION: "ExecCondition", Phase.START_PRE: "ExecStartPre", Phase.START: "ExecStart",
-    Phase.START_POST: "ExecStartPost", Phase.RELOAD: "ExecReload", Phase.STOP: "ExecStop",
+    Phase.CONDITION: "ExecCondition",
+    Phase.START_PRE: "ExecStartPre",
+    Phase.START: "ExecStart",
+    Phase.START_POST: "ExecStartPost",
+    Phase.RELOAD: "ExecReload",
+    Phase.STOP: "ExecStop",
     Phase.STOP_POST: "ExecStopPost",
-}  # fmt: skip
+}
 
 _NEXT = {
-    Phase.WAITING: Phase.PREPARE, Phase.PREPARE: Phase.CONDITION, Phase.CONDITION: Phase.START_PRE,
-    Phase.START_PRE: Phase.START, Phase.START: Phase.FIND, Phase.FIND: Phase.START_POST,
-    Phase.START_POST: Phase.RUNNING, Phase.RELOAD: Phase.RUNNING, Phase.STOP: Phase.KILL,
-    Phase.KILL: Phase.STOP_POST, Phase.STOP_POST: Phase.FINAL, Phase.FINAL: Phase.DEAD,
+    Phase.WAITING: Phase.PREPARE,
+    Phase.PREPARE: Phase.CONDITION,
+    Phase.CONDITION: Phase.START_PRE,
+    Phase.START_PRE: Phase.START,
+    Phase.START: Phase.FIND,
+    Phase.FIND: Phase.START_POST,
+    Phase.START_POST: Phase.RUNNING,
+    Phase.RELOAD: Phase.RUNNING,
+    Phase.STOP: Phase.KILL,
+    Phase.KILL: Phase.STOP_POST,
+    Phase.STOP_POST: Phase.FINAL,
+    Phase.FINAL: Phase.DEAD,
     Phase.AUTO_RESTART: Phase.PREPARE,
-}  # fmt: skip
+}
 
 DOWN = {Phase.DEAD, Phase.FAILED}
 UP = {Phase.RUNNING, Phase.EXITED}
@@ -208,9 +224,16 @@ def _begin(unit: Unit, status: Status, now: float) -> Status:
             status = replace(status, is_limited=True, failures=status.failures + 1)
         return replace(status, phase=Phase.FAILED, pending=False, ok=False)
     return replace(
-        status, starts=(*starts, now)[-100:], result=SUCCESS, reason="", code=None, text="",
-        had_main=False, watchdog_s=unit.watchdog_s, is_limited=False,
-    )  # fmt: skip
+        status,
+        starts=(*starts, now)[-100:],
+        result=SUCCESS,
+        reason="",
+        code=None,
+        text="",
+        had_main=False,
+        watchdog_s=unit.watchdog_s,
+        is_limited=False,
+    )
 
 
 def _settle(unit: Unit, status: Status, now: float) -> Status:

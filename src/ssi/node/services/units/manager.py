@@ -95,9 +95,10 @@ class Manager:
         self._seen: tuple[object, ...] = ()
         cluster.on_change.append(self._on_change)
         ics.serve(
-            ShowUnit.answered_by(self._answer_show), ControlUnit.answered_by(self._answer_control),
+            ShowUnit.answered_by(self._answer_show),
+            ControlUnit.answered_by(self._answer_control),
             ListProcesses.answered_by(self._answer_list),
-        )  # fmt: skip
+        )
 
     def _on_change(self, _before: State, now: State) -> None:
         seen = now.view, now.init, now.services, self._cluster.known is None
@@ -193,10 +194,11 @@ class Manager:
         units = (one for one in self._runners.values() if one.run.unit.kind == "socket")
         return [
             (one.run.unit.one("FileDescriptorName", one.name), fd)
-            for one in units for fd in one.fds
+            for one in units
+            for fd in one.fds
             if not one.run.unit.flag("Accept")
             and (one.name in run.sockets or one.run.unit.triggered == run.unit.name)
-        ]  # fmt: skip
+        ]
 
     async def _serve(self, parent: Runner, connection: int) -> None:
         """Start an instance for one connection. Only this node knows the instance."""
@@ -221,10 +223,15 @@ class Manager:
     async def _take_notice(self, notice: Notice) -> None:
         await self._changes.wait_within(AGAIN_S, lambda: self._group is not None)
         # A command may notify before the launcher has reported its start.
-        await self._changes.wait_within(1, lambda: not any(
-            lifecycle.is_main(one.run.unit, one.status) and not one.status.main
-            for one in self._runners.values()
-        ))  # fmt: skip
+        await self._changes.wait_within(
+            1,
+            lambda: (
+                not any(
+                    lifecycle.is_main(one.run.unit, one.status) and not one.status.main
+                    for one in self._runners.values()
+                )
+            ),
+        )
         faults.hit("unit-notice")
         for runner in [*self._runners.values()]:
             await runner.follower.take_notice(notice)

@@ -114,9 +114,10 @@ async def give(
 def is_done(state: State, name: str) -> bool:
     """Return whether all nodes have carried out the last order for a unit."""
     leaving = (
-        one for one in state.services.list_reports(state.view, name)
+        one
+        for one in state.services.list_reports(state.view, name)
         if one.holds and plan.find_order(state, name, one.node).verb is Verb.STOP
-    )  # fmt: skip
+    )
     return not any(leaving) and not any(
         plan.is_starting(state, name, n) for n in state.view.members
     )

@@ -148,10 +148,14 @@ def must_wait_to_start(state: State, unit: str, node: int) -> bool:
             return True
     # A script of the boot may start a unit, and the enabled units wait for that script.
     counted = state.services.links if is_ready(state, node) else state.services.orders
-    return _is_blocked(unit, lambda name: (
-        other for other in _list_earlier(state, name) & counted.keys()
-        if any(is_starting(state, other, one) for one in _list_nearest(state, other, node))
-    ))  # fmt: skip
+    return _is_blocked(
+        unit,
+        lambda name: (
+            other
+            for other in _list_earlier(state, name) & counted.keys()
+            if any(is_starting(state, other, one) for one in _list_nearest(state, other, node))
+        ),
+    )
 
 
 def must_wait_to_stop(state: State, unit: str) -> bool:

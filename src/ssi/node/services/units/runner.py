@@ -42,9 +42,14 @@ class Runner(Standing):
     """A unit on this node."""
 
     def __init__(
-        self, run: Run, cluster: Cluster, supervisor: Supervisor, changes: Changes,
-        list_sockets: Callable[[Run], Sockets], notices: Notices,
-    ) -> None:  # fmt: skip
+        self,
+        run: Run,
+        cluster: Cluster,
+        supervisor: Supervisor,
+        changes: Changes,
+        list_sockets: Callable[[Run], Sockets],
+        notices: Notices,
+    ) -> None:
         super().__init__(run, cluster, changes, list_sockets)
         self.fds: list[int] = []
         """A socket unit's sockets, or an instance's connection."""
@@ -110,10 +115,13 @@ class Runner(Standing):
         phase, action = self.status.phase, self.status.action
         self._forget_jobs()
         actions: dict[Phase, Callable[[], Awaitable[tuple[str, str] | None]]] = {
-            Phase.WAITING: self._wait_turn, Phase.PREPARE: self._prepare,
-            Phase.FIND: self.follower.find_first, Phase.KILL: self._kill, Phase.FINAL: self._clean,
+            Phase.WAITING: self._wait_turn,
+            Phase.PREPARE: self._prepare,
+            Phase.FIND: self.follower.find_first,
+            Phase.KILL: self._kill,
+            Phase.FINAL: self._clean,
             **dict.fromkeys(lifecycle.COMMANDS, self._run_command),
-        }  # fmt: skip
+        }
         if phase not in actions:
             self._commands.close()
             return

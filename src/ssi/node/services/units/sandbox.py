@@ -28,67 +28,142 @@ CAPABILITIES = (  # noqa: SIM905 - in the order of their numbers
 ).split()
 
 _NAMESPACES = {
-    "mnt": 0x20000, "cgroup": 0x2000000, "uts": 0x4000000, "ipc": 0x8000000, "user": 0x10000000,
-    "pid": 0x20000000, "net": 0x40000000, "time": 0x80,
-}  # fmt: skip
+    "mnt": 0x20000,
+    "cgroup": 0x2000000,
+    "uts": 0x4000000,
+    "ipc": 0x8000000,
+    "user": 0x10000000,
+    "pid": 0x20000000,
+    "net": 0x40000000,
+    "time": 0x80,
+}
 _PRIVATE = {"PrivateNetwork": "net", "PrivateIPC": "ipc", "ProtectHostname": "uts"}
 _SECURE_BITS = {
-    "noroot": 1, "noroot-locked": 2, "no-setuid-fixup": 4, "no-setuid-fixup-locked": 8,
-    "keep-caps": 0, "keep-caps-locked": 32,
-}  # fmt: skip
+    "noroot": 1,
+    "noroot-locked": 2,
+    "no-setuid-fixup": 4,
+    "no-setuid-fixup-locked": 8,
+    "keep-caps": 0,
+    "keep-caps-locked": 32,
+}
 
 _PATHS = {
-    "ReadWritePaths": "keep", "ReadWriteDirectories": "keep", "ReadOnlyPaths": "ro",
-    "ReadOnlyDirectories": "ro", "InaccessiblePaths": "hide", "InaccessibleDirectories": "hide",
-    "NoExecPaths": "noexec", "ExecPaths": "exec",
-}  # fmt: skip
+    "ReadWritePaths": "keep",
+    "ReadWriteDirectories": "keep",
+    "ReadOnlyPaths": "ro",
+    "ReadOnlyDirectories": "ro",
+    "InaccessiblePaths": "hide",
+    "InaccessibleDirectories": "hide",
+    "NoExecPaths": "noexec",
+    "ExecPaths": "exec",
+}
 
 # For each switch: the capabilities that it drops, the calls that it refuses, and its mounts.
 _SWITCHES: dict[str, tuple[str, str, dict[str, str]]] = {
     "PrivateDevices": ("MKNOD SYS_RAWIO", "ioperm iopl", {}),
-    "ProtectKernelTunables": ("", "_sysctl", {
-        "/proc/sys": "ro", "-/proc/sysrq-trigger": "ro", "-/proc/irq": "ro", "-/proc/fs": "ro",
-        "-/proc/bus": "ro", "/sys": "ro", "-/proc/kallsyms": "hide", "-/proc/kcore": "hide",
-    }),
+    "ProtectKernelTunables": (
+        "",
+        "_sysctl",
+        {
+            "/proc/sys": "ro",
+            "-/proc/sysrq-trigger": "ro",
+            "-/proc/irq": "ro",
+            "-/proc/fs": "ro",
+            "-/proc/bus": "ro",
+            "/sys": "ro",
+            "-/proc/kallsyms": "hide",
+            "-/proc/kcore": "hide",
+        },
+    ),
     "ProtectKernelModules": (
-        "SYS_MODULE", "init_module finit_module delete_module", {"-/usr/lib/modules": "hide"}
+        "SYS_MODULE",
+        "init_module finit_module delete_module",
+        {"-/usr/lib/modules": "hide"},
     ),
     "ProtectKernelLogs": ("SYSLOG", "syslog", {"-/dev/kmsg": "hide", "-/proc/kmsg": "hide"}),
     "ProtectControlGroups": ("", "", {"-/sys/fs/cgroup": "ro"}),
     "ProtectClock": (
-        "SYS_TIME WAKE_ALARM", "adjtimex clock_adjtime clock_settime settimeofday", {}
+        "SYS_TIME WAKE_ALARM",
+        "adjtimex clock_adjtime clock_settime settimeofday",
+        {},
     ),
     "ProtectHostname": ("", "sethostname setdomainname", {}),
     "PrivateMounts": ("", "", {"/run/ssi": "keep"}),
-}  # fmt: skip
+}
 
 _DEVICES = ("null", "zero", "full", "random", "urandom", "tty", "pts", "shm", "mqueue")
 _DEVICE_LINKS = {
-    "ptmx": "pts/ptmx", "log": "/run/syslog", "fd": "/proc/self/fd", "stdin": "fd/0",
-    "stdout": "fd/1", "stderr": "fd/2",
-}  # fmt: skip
+    "ptmx": "pts/ptmx",
+    "log": "/run/syslog",
+    "fd": "/proc/self/fd",
+    "stdin": "fd/0",
+    "stdout": "fd/1",
+    "stderr": "fd/2",
+}
 
 _MODE_AT = {
-    "chmod": 1, "fchmod": 1, "fchmodat": 2, "fchmodat2": 2, "mkdir": 1, "mkdirat": 2, "mknod": 1,
-    "mknodat": 2, "creat": 1,
-}  # fmt: skip
+    "chmod": 1,
+    "fchmod": 1,
+    "fchmodat": 2,
+    "fchmodat2": 2,
+    "mkdir": 1,
+    "mkdirat": 2,
+    "mknod": 1,
+    "mknodat": 2,
+    "creat": 1,
+}
 _INT, _CREATE, _FAMILIES = 0xFFFFFFFF, 0o100, 64
 
 HONOURED = {
-    *_PATHS, *_SWITCHES, *_PRIVATE, "AmbientCapabilities", "CapabilityBoundingSet", "SecureBits",
-    "ProtectSystem", "ProtectHome", "PrivateTmp", "PrivateUsers", "ProtectProc", "ProcSubset",
-    "DevicePolicy", "DeviceAllow", "BindPaths", "BindReadOnlyPaths", "TemporaryFileSystem",
-    "SystemCallFilter", "SystemCallErrorNumber", "SystemCallArchitectures", "LockPersonality",
-    "RestrictAddressFamilies", "RestrictNamespaces", "RestrictRealtime", "RestrictSUIDSGID",
-    "MemoryDenyWriteExecute", "NoNewPrivileges",
-}  # fmt: skip
+    *_PATHS,
+    *_SWITCHES,
+    *_PRIVATE,
+    "AmbientCapabilities",
+    "CapabilityBoundingSet",
+    "SecureBits",
+    "ProtectSystem",
+    "ProtectHome",
+    "PrivateTmp",
+    "PrivateUsers",
+    "ProtectProc",
+    "ProcSubset",
+    "DevicePolicy",
+    "DeviceAllow",
+    "BindPaths",
+    "BindReadOnlyPaths",
+    "TemporaryFileSystem",
+    "SystemCallFilter",
+    "SystemCallErrorNumber",
+    "SystemCallArchitectures",
+    "LockPersonality",
+    "RestrictAddressFamilies",
+    "RestrictNamespaces",
+    "RestrictRealtime",
+    "RestrictSUIDSGID",
+    "MemoryDenyWriteExecute",
+    "NoNewPrivileges",
+}
 
 REFUSED = {
-    "RootDirectory", "RootImage", "MountImages", "ExtensionImages", "ExtensionDirectories",
-    "IPAddressDeny", "SocketBindDeny", "RestrictFileSystems", "RestrictNetworkInterfaces",
-    "NetworkNamespacePath", "IPCNamespacePath", "PrivatePIDs", "IPIngressFilterPath",
-    "IPEgressFilterPath", "BPFProgram", "AppArmorProfile", "SELinuxContext", "SmackProcessLabel",
-}  # fmt: skip
+    "RootDirectory",
+    "RootImage",
+    "MountImages",
+    "ExtensionImages",
+    "ExtensionDirectories",
+    "IPAddressDeny",
+    "SocketBindDeny",
+    "RestrictFileSystems",
+    "RestrictNetworkInterfaces",
+    "NetworkNamespacePath",
+    "IPCNamespacePath",
+    "PrivatePIDs",
+    "IPIngressFilterPath",
+    "IPEgressFilterPath",
+    "BPFProgram",
+    "AppArmorProfile",
+    "SELinuxContext",
+    "SmackProcessLabel",
+}
 """These would drop rights, and ssid cannot honour them: the unit does not start."""
 
 

@@ -20,9 +20,13 @@ from ssi.node.services.units.standing import Run
 from ssi.node.services.units.unit import Unit
 
 _WORST_FIRST = (
-    Active.FAILED, Active.DEACTIVATING, Active.ACTIVATING, Active.RELOADING, Active.ACTIVE,
+    Active.FAILED,
+    Active.DEACTIVATING,
+    Active.ACTIVATING,
+    Active.RELOADING,
+    Active.ACTIVE,
     Active.INACTIVE,
-)  # fmt: skip
+)
 _AT_REST = {"timer": "waiting", "socket": "listening", "target": "active"}
 _DOTS = {Active.FAILED: "×", Active.INACTIVE: "○"}  # noqa: RUF001 - as systemd has them
 
@@ -98,22 +102,35 @@ class Picture(Value):
         }
         return {
             **written,
-            "Id": unit.name, "Names": unit.name, "Description": unit.description,
-            "LoadState": self.load_state, "ActiveState": self.state, "SubState": self.sub_state,
-            "FragmentPath": "".join(unit.paths[:1]), "DropInPaths": " ".join(unit.paths[1:]),
-            "SourcePath": unit.one("SourcePath"), "UnitFileState": self.file_state,
-            "Type": unit.one("Type", "simple"), "Restart": unit.one("Restart", "no"),
-            "CanReload": "yes" if unit.can_reload else "no", "NeedDaemonReload": "no",
-            "Triggers": unit.triggered if is_usable else "", "MainPID": str(status.main),
-            "ExecMainPID": str(status.main), "ExecMainStatus": str(abs(status.code or 0)),
-            "ControlPID": str(status.control), "StatusText": status.text,
+            "Id": unit.name,
+            "Names": unit.name,
+            "Description": unit.description,
+            "LoadState": self.load_state,
+            "ActiveState": self.state,
+            "SubState": self.sub_state,
+            "FragmentPath": "".join(unit.paths[:1]),
+            "DropInPaths": " ".join(unit.paths[1:]),
+            "SourcePath": unit.one("SourcePath"),
+            "UnitFileState": self.file_state,
+            "Type": unit.one("Type", "simple"),
+            "Restart": unit.one("Restart", "no"),
+            "CanReload": "yes" if unit.can_reload else "no",
+            "NeedDaemonReload": "no",
+            "Triggers": unit.triggered if is_usable else "",
+            "MainPID": str(status.main),
+            "ExecMainPID": str(status.main),
+            "ExecMainStatus": str(abs(status.code or 0)),
+            "ControlPID": str(status.control),
+            "StatusText": status.text,
             "Result": SUCCESS if status.result in NOT_STARTED else status.result,
-            "NRestarts": str(status.restarts), "InvocationID": run.invocation,
-            "StateChangeTimestamp": since, "Nodes": self.where,
+            "NRestarts": str(status.restarts),
+            "InvocationID": run.invocation,
+            "StateChangeTimestamp": since,
+            "Nodes": self.where,
             "ActiveEnterTimestamp": since if self.state is Active.ACTIVE else "",
             "NextElapseUSecRealtime": format_time(run.due, self.zone),
             "LastTriggerUSec": format_time(run.elapsed, self.zone),
-        }  # fmt: skip
+        }
 
     def _list_facts(self) -> Iterator[tuple[str, str]]:
         unit, run, status = self.unit, self.run, self.run.status

@@ -14,21 +14,34 @@ from ssi.node.services.units.unit import Unit
 from ssi.node.userland.accounts import find_account
 
 _KINDS = {
-    "ListenStream": socket.SOCK_STREAM, "ListenDatagram": socket.SOCK_DGRAM,
+    "ListenStream": socket.SOCK_STREAM,
+    "ListenDatagram": socket.SOCK_DGRAM,
     "ListenSequentialPacket": socket.SOCK_SEQPACKET,
-}  # fmt: skip
+}
 _OPTIONS = {
     "ReusePort": (socket.SOL_SOCKET, socket.SO_REUSEPORT),
     "KeepAlive": (socket.SOL_SOCKET, socket.SO_KEEPALIVE),
     "Broadcast": (socket.SOL_SOCKET, socket.SO_BROADCAST),
     "PassCredentials": (socket.SOL_SOCKET, socket.SO_PASSCRED),
-    "NoDelay": (socket.IPPROTO_TCP, socket.TCP_NODELAY), "FreeBind": (socket.IPPROTO_IP, 15),
-}  # fmt: skip
+    "NoDelay": (socket.IPPROTO_TCP, socket.TCP_NODELAY),
+    "FreeBind": (socket.IPPROTO_IP, 15),
+}
 
 HONOURED = {
-    *_KINDS, *_OPTIONS, "Accept", "Service", "Backlog", "BindIPv6Only", "SocketUser", "SocketGroup",
-    "SocketMode", "DirectoryMode", "FileDescriptorName", "MaxConnections", "RemoveOnStop",
-}  # fmt: skip
+    *_KINDS,
+    *_OPTIONS,
+    "Accept",
+    "Service",
+    "Backlog",
+    "BindIPv6Only",
+    "SocketUser",
+    "SocketGroup",
+    "SocketMode",
+    "DirectoryMode",
+    "FileDescriptorName",
+    "MaxConnections",
+    "RemoveOnStop",
+}
 
 
 def list_addresses(unit: Unit) -> list[tuple[socket.SocketKind, str]]:

@@ -132,9 +132,11 @@ class Standing:
             self._changes.notify()
 
     def apply(
-        self, event: Callable[Concatenate[Unit, Status, float, P], Status], *args: P.args,
+        self,
+        event: Callable[Concatenate[Unit, Status, float, P], Status],
+        *args: P.args,
         **kwargs: P.kwargs,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Change the status by an event of lifecycle.py."""
         before = self.status
         now = event(self.run.unit, before, time.monotonic(), *args, **kwargs)

@@ -11,9 +11,19 @@ from collections.abc import Mapping
 from ssi.common.errors import UsageError
 
 _ESCAPES = {
-    "a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "s": " ",
-    "\\": "\\", '"': '"', "'": "'", ";": ";",
-}  # fmt: skip
+    "a": "\a",
+    "b": "\b",
+    "f": "\f",
+    "n": "\n",
+    "r": "\r",
+    "t": "\t",
+    "v": "\v",
+    "s": " ",
+    "\\": "\\",
+    '"': '"',
+    "'": "'",
+    ";": ";",
+}
 _ESCAPE = re.compile(r"\\(x[0-9a-fA-F]{2}|[0-3][0-7]{2}|.)", re.DOTALL)
 _PIECE = re.compile(r""""((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'|((?:\\.?|[^\s"'\\])+)""", re.DOTALL)
 _ASSIGNMENT = re.compile(
@@ -25,12 +35,18 @@ _ASSIGNMENT = re.compile(
 _SECONDS = {
     name: seconds
     for names, seconds in (
-        ("us usec \u00b5s \u03bcs", 1e-6), ("ms msec", 1e-3), ("s sec second seconds", 1),
-        ("m min minute minutes", 60), ("h hr hour hours", 3600), ("d day days", 86400),
-        ("w week weeks", 604800), ("M month months", 2629800), ("y year years", 31557600),
+        ("us usec \u00b5s \u03bcs", 1e-6),
+        ("ms msec", 1e-3),
+        ("s sec second seconds", 1),
+        ("m min minute minutes", 60),
+        ("h hr hour hours", 3600),
+        ("d day days", 86400),
+        ("w week weeks", 604800),
+        ("M month months", 2629800),
+        ("y year years", 31557600),
     )
     for name in names.split()
-}  # fmt: skip
+}
 
 
 def parse_unit(text: str) -> dict[str, list[str]]:
@@ -143,11 +159,31 @@ def expand_specifiers(value: str, name: str, facts: Mapping[str, str]) -> str:
     prefix, _, instance = stem.partition("@")
     last = prefix.rpartition("-")[2]
     known = {
-        "%": "%", "n": name, "N": stem, "p": prefix, "P": unescape(prefix), "i": instance,
-        "I": unescape(instance), "j": last, "J": unescape(last),
-        "f": "/" + unescape(instance or prefix).lstrip("/"), "t": "/run", "S": "/var/lib",
-        "C": "/var/cache", "L": "/var/log", "E": "/etc", "D": "/usr/share", "T": "/tmp",
-        "V": "/var/tmp", "h": "/root", "u": "root", "U": "0", "g": "root", "G": "0",
-        "s": "/bin/sh", "a": "x86-64", **facts,
-    }  # fmt: skip
+        "%": "%",
+        "n": name,
+        "N": stem,
+        "p": prefix,
+        "P": unescape(prefix),
+        "i": instance,
+        "I": unescape(instance),
+        "j": last,
+        "J": unescape(last),
+        "f": "/" + unescape(instance or prefix).lstrip("/"),
+        "t": "/run",
+        "S": "/var/lib",
+        "C": "/var/cache",
+        "L": "/var/log",
+        "E": "/etc",
+        "D": "/usr/share",
+        "T": "/tmp",
+        "V": "/var/tmp",
+        "h": "/root",
+        "u": "root",
+        "U": "0",
+        "g": "root",
+        "G": "0",
+        "s": "/bin/sh",
+        "a": "x86-64",
+        **facts,
+    }
     return re.sub("%(.)", lambda found: known.get(found[1], found[0]), value)

@@ -158,9 +158,11 @@ async def _wait_client(fds: Sequence[int]) -> int:
 
 
 async def follow_socket(
-    runner: Runner, cluster: Cluster, changes: Changes,
+    runner: Runner,
+    cluster: Cluster,
+    changes: Changes,
     serve: Callable[[Runner, int], Awaitable[None]],
-) -> None:  # fmt: skip
+) -> None:
     """Start the socket's service for each client, or `serve` each connection; until cancelled."""
     unit, node = runner.run.unit, cluster.node
 

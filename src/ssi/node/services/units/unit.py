@@ -15,12 +15,30 @@ from ssi.node.services.units.syntax import parse_flag, parse_signal, parse_span,
 TIMEOUT = "90s"
 
 _STATUSES = {
-    "SUCCESS": 0, "FAILURE": 1, "INVALIDARGUMENT": 2, "NOTIMPLEMENTED": 3, "NOPERMISSION": 4,
-    "NOTINSTALLED": 5, "NOTCONFIGURED": 6, "NOTRUNNING": 7, "USAGE": 64, "DATAERR": 65,
-    "NOINPUT": 66, "NOUSER": 67, "NOHOST": 68, "UNAVAILABLE": 69, "SOFTWARE": 70, "OSERR": 71,
-    "OSFILE": 72, "CANTCREAT": 73, "IOERR": 74, "TEMPFAIL": 75, "PROTOCOL": 76, "NOPERM": 77,
+    "SUCCESS": 0,
+    "FAILURE": 1,
+    "INVALIDARGUMENT": 2,
+    "NOTIMPLEMENTED": 3,
+    "NOPERMISSION": 4,
+    "NOTINSTALLED": 5,
+    "NOTCONFIGURED": 6,
+    "NOTRUNNING": 7,
+    "USAGE": 64,
+    "DATAERR": 65,
+    "NOINPUT": 66,
+    "NOUSER": 67,
+    "NOHOST": 68,
+    "UNAVAILABLE": 69,
+    "SOFTWARE": 70,
+    "OSERR": 71,
+    "OSFILE": 72,
+    "CANTCREAT": 73,
+    "IOERR": 74,
+    "TEMPFAIL": 75,
+    "PROTOCOL": 76,
+    "NOPERM": 77,
     "CONFIG": 78,
-}  # fmt: skip
+}
 
 
 class Command(Value):
@@ -102,10 +120,13 @@ class Unit(Record):
     def codes(self, key: str) -> set[int]:
         """Return a list of exit statuses; signals are negative."""
         return {
-            int(word) if word.isdecimal() else _STATUSES[word] if word in _STATUSES
+            int(word)
+            if word.isdecimal()
+            else _STATUSES[word]
+            if word in _STATUSES
             else -parse_signal(word)
             for word in self.words(key)
-        }  # fmt: skip
+        }
 
     def commands(self, key: str) -> list[Command]:
         """Return the commands of ExecStart= or its kin."""

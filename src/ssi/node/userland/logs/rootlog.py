@@ -65,8 +65,9 @@ class RootLog:
             return
         idle = not self._waiting
         if self._left_out:
-            note = LogLine(line.time_us, line.node, line.view, "ssid",
-                           f"{self._left_out} lines left out here")  # fmt: skip
+            note = LogLine(
+                line.time_us, line.node, line.view, "ssid", f"{self._left_out} lines left out here"
+            )
             self._waiting.append(f"{note}\n".encode())
             self._left_out = 0
         self._waiting.append(f"{line}\n".encode(errors="backslashreplace"))
@@ -106,9 +107,11 @@ class RootLog:
                 begin, self._begin = "begin" * self._begin, False
                 process = await asyncio.create_subprocess_exec(
                     *script_argv(WRITER, str(LIMIT), begin),
-                    stdin=read_end, stdout=asyncio.subprocess.DEVNULL,
-                    stderr=asyncio.subprocess.DEVNULL, start_new_session=True,
-                )  # fmt: skip
+                    stdin=read_end,
+                    stdout=asyncio.subprocess.DEVNULL,
+                    stderr=asyncio.subprocess.DEVNULL,
+                    start_new_session=True,
+                )
             self._write()
             await process.wait()
         finally:

@@ -353,9 +353,11 @@ WRONG_HELLOS: list[tuple[dict[str, object], str]] = [
 
 @pytest.mark.parametrize(("fields", "why"), WRONG_HELLOS)
 def test_wrong_hellos_are_refused(
-    fields: dict[str, object], why: str, caplog: pytest.LogCaptureFixture,
+    fields: dict[str, object],
+    why: str,
+    caplog: pytest.LogCaptureFixture,
     monkeypatch: pytest.MonkeyPatch,
-) -> None:  # fmt: skip
+) -> None:
     monkeypatch.setattr(gate, "KNOWN_S", 0.05)
 
     async def run() -> None:
@@ -498,13 +500,17 @@ garbage = st.one_of(
     st.sampled_from([b"\n", b"[]\n", b"{}\n", b"null\n", b'{"is": {}}\n', b'{"is": "call"}\n']),
     st.recursive(
         st.none() | st.booleans() | st.integers() | st.text(max_size=9) | st.floats(),
-        lambda inner: st.lists(inner, max_size=3) | st.dictionaries(
-            st.sampled_from(["is", "id", "name", "payload", "alone", "bytes", "error"]), inner,
-            max_size=4,
+        lambda inner: (
+            st.lists(inner, max_size=3)
+            | st.dictionaries(
+                st.sampled_from(["is", "id", "name", "payload", "alone", "bytes", "error"]),
+                inner,
+                max_size=4,
+            )
         ),
         max_leaves=8,
     ).map(lambda value: repr(value).replace("'", '"').encode() + b"\n"),
-)  # fmt: skip
+)
 
 
 @pytest.fixture

@@ -19,9 +19,17 @@ def view(**boots):
 
 @pytest.mark.parametrize(
     ("halves", "leader"),
-    [([OLD], None), ([ALONE], 1), ([OLD, ALONE], 2), ([OLD, NEW], 2), ([OLD, OLD], 1),
-     ([COPYING, OLD], 2), ([COPYING, Half(blank=True)], None), ([Half(blank=True)] * 2, 1)],
-)  # fmt: skip
+    [
+        ([OLD], None),
+        ([ALONE], 1),
+        ([OLD, ALONE], 2),
+        ([OLD, NEW], 2),
+        ([OLD, OLD], 1),
+        ([COPYING, OLD], 2),
+        ([COPYING, Half(blank=True)], None),
+        ([Half(blank=True)] * 2, 1),
+    ],
+)
 def test_the_first_leader_has_the_newest_half(halves, leader):
     mirror, both = Mirror(), view(a=1, b=2)
     for boot, half in zip("ab", halves, strict=False):

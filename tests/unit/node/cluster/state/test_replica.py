@@ -94,9 +94,12 @@ class Cluster(RuleBasedStateMachine):
         self.acknowledge()
 
     def change(
-        self, joined: frozenset[int] = frozenset(), left: frozenset[int] = frozenset(),
-        *, lost: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        joined: frozenset[int] = frozenset(),
+        left: frozenset[int] = frozenset(),
+        *,
+        lost: bool = False,
+    ) -> None:
         members = frozenset(self.group)
         for n, replica in self.group.items():
             firm = self.nodes[n].voter or not lost
@@ -106,9 +109,12 @@ class Cluster(RuleBasedStateMachine):
 
     def learn(self, founder: int = 0) -> None:
         for n, replica in self.group.items():
-            self.send(n, replica.learn(
-                voter=self.nodes[n].voter, founder=founder == n, ring=frozenset(self.nodes)
-            ))  # fmt: skip
+            self.send(
+                n,
+                replica.learn(
+                    voter=self.nodes[n].voter, founder=founder == n, ring=frozenset(self.nodes)
+                ),
+            )
 
     def keep(self, n: int) -> None:
         """After each call: save, and repeat the operations that were lost with the state."""
@@ -342,12 +348,18 @@ def test_a_joiner_skips_an_invalid_operation_as_the_others_do() -> None:
 @pytest.mark.parametrize(
     "message",
     [
-        {}, {"is": "nope"}, {"is": "ask"}, {"is": "ask", "serial": -1}, {"is": "state"},
-        {"is": "state", "to": 0, "serial": 1, "seen": {}, "known": {}}, {"is": "begin"},
-        {"is": "seen", "index": "1"}, {"is": "do", "run": 1, "number": 0, "operation": {}},
+        {},
+        {"is": "nope"},
+        {"is": "ask"},
+        {"is": "ask", "serial": -1},
+        {"is": "state"},
+        {"is": "state", "to": 0, "serial": 1, "seen": {}, "known": {}},
+        {"is": "begin"},
+        {"is": "seen", "index": "1"},
+        {"is": "do", "run": 1, "number": 0, "operation": {}},
         {"is": "ignorant", "to": 1, "serial": 1, "voter": 1, "index": 1},
     ],
-)  # fmt: skip
+)
 def test_refuses(message: Message) -> None:
     with pytest.raises(ProtocolError):
         parse_message(encode(message))

@@ -27,8 +27,11 @@ def test_a_death_that_all_members_report_is_one_event() -> None:
     for now in "KCLEANUP", "KCLEANUP", "DOWN":
         state = set_state(state, 1, now)
     assert [(one.number, one.view, one.kind, one.node) for one in state.timeline.events] == [
-        (1, 1, "nodeup", 1), (2, 2, "nodeup", 2), (3, 3, "nodedown", 1), (4, 3, "takeover", 2),
-    ]  # fmt: skip
+        (1, 1, "nodeup", 1),
+        (2, 2, "nodeup", 2),
+        (3, 3, "nodedown", 1),
+        (4, 3, "takeover", 2),
+    ]
 
 
 def test_old_events_are_forgotten_and_numbers_continue() -> None:

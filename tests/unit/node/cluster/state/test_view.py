@@ -27,9 +27,7 @@ def after(*operations, view: View | None = None) -> View:
 
 
 def up(*nodes: int) -> View:
-    return after(
-        *(coming(n) for n in nodes), *(state(n, NodeState.UP) for n in nodes)
-    )  # fmt: skip
+    return after(*(coming(n) for n in nodes), *(state(n, NodeState.UP) for n in nodes))
 
 
 def test_a_node_comes_up_and_goes_down() -> None:
@@ -41,18 +39,26 @@ def test_a_node_comes_up_and_goes_down() -> None:
     assert (view.number, view.members, view.init_node) == (2, (), None)
     view = after(state(2, NodeState.UCLEANUP), state(2, NodeState.DOWN), view=view)
     assert (view.number, view.state_of(2), view.state_of(7)) == (
-        2, NodeState.DOWN, NodeState.NEVERUP,
-    )  # fmt: skip
+        2,
+        NodeState.DOWN,
+        NodeState.NEVERUP,
+    )
     assert [t.now.value for t in view.transitions] == [
-        "COMINGUP", "UP", "KCLEANUP", "UCLEANUP", "DOWN",
-    ]  # fmt: skip
+        "COMINGUP",
+        "UP",
+        "KCLEANUP",
+        "UCLEANUP",
+        "DOWN",
+    ]
 
 
 def test_each_up_and_down_is_one_event_until_it_is_done() -> None:
     view = after(state(1, NodeState.KCLEANUP), state(1, NodeState.KCLEANUP), view=up(1, 2))
     assert [(e.kind, e.node) for e in view.events] == [
-        ("nodeup", 1), ("nodeup", 2), ("nodedown", 1),
-    ]  # fmt: skip
+        ("nodeup", 1),
+        ("nodeup", 2),
+        ("nodedown", 1),
+    ]
     view = after(EventDone(view.events[1].number), view=view)
     assert [(e.kind, e.node) for e in view.events] == [("nodedown", 1)]
 
@@ -107,9 +113,16 @@ def test_only_legal_transitions_happen(steps: list[tuple[int, NodeState, str]]) 
 
 @pytest.mark.parametrize(
     "changes",
-    [{"on": None}, {"on": "init"}, {"do": "nope"}, {"node": 128}, {"do": "event-done"},
-     {"state": "SIDEWAYS"}, {"time": float("nan")}],
-)  # fmt: skip
+    [
+        {"on": None},
+        {"on": "init"},
+        {"do": "nope"},
+        {"node": 128},
+        {"do": "event-done"},
+        {"state": "SIDEWAYS"},
+        {"time": float("nan")},
+    ],
+)
 def test_refuses(changes: Message) -> None:
     with pytest.raises(ProtocolError):
         transmit(state(1, NodeState.UP), **changes)

@@ -69,14 +69,24 @@ def test_answers(running: Serving, words: str, status: int, out: str) -> None:
 @pytest.mark.parametrize(
     ("words", "value"),
     [
-        ("cluster", {"name": "small", "node": 1, "view": 5, "init_node": 1,
-                     "members": [1, 3, 7], "up": [1, 3, 7], "pending_events": 0}),
+        (
+            "cluster",
+            {
+                "name": "small",
+                "node": 1,
+                "view": 5,
+                "init_node": 1,
+                "members": [1, 3, 7],
+                "up": [1, 3, 7],
+                "pending_events": 0,
+            },
+        ),
         ("clustername", {"name": "small"}),
         ("clusternode_num", {"node": 1}),
         ("clusternode_avail 2", {"node": 2, "available": False}),
         ("clusternode_getstate 2", {"node": 2, "state": "DOWN"}),
     ],
-)  # fmt: skip
+)
 def test_json(running: Serving, words: str, value: object) -> None:
     assert json.loads(running.ask(*words.split(), "--json")[1]) == value
 
@@ -89,8 +99,14 @@ def test_json_of_tables(running: Serving) -> None:
     assert details["last_transition_id"] == 5
 
 
-NAMES = ("cluster", "clustername", "clusternode_num", "clusternode_avail", "clusternode_getstate",
-         "clusternode_setstate")  # fmt: skip
+NAMES = (
+    "cluster",
+    "clustername",
+    "clusternode_num",
+    "clusternode_avail",
+    "clusternode_getstate",
+    "clusternode_setstate",
+)
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -105,13 +121,31 @@ def test_help_reaches_the_caller_and_nobody_else(
 
 @pytest.mark.parametrize(
     "words",
-    ["cluster -x", "cluster 1", "cluster -v -V 1", "cluster -V", "cluster -V 0", "cluster -V x",
-     "clustername 1", "clusternode_avail", "clusternode_avail 128", "clusternode_getstate -1",
-     "clusternode_setstate 1", "clusternode_setstate 1 BAD", "api-node", "api-node 0",
-     "api-node 1 2", "api-transition x", "api-transition -1", "api-transition ²",
-     "api-transition 99999999999999999999", "api-detailedtransition which 1", "api-events 0 some",
-     "api-setstate 1 up"],
-)  # fmt: skip
+    [
+        "cluster -x",
+        "cluster 1",
+        "cluster -v -V 1",
+        "cluster -V",
+        "cluster -V 0",
+        "cluster -V x",
+        "clustername 1",
+        "clusternode_avail",
+        "clusternode_avail 128",
+        "clusternode_getstate -1",
+        "clusternode_setstate 1",
+        "clusternode_setstate 1 BAD",
+        "api-node",
+        "api-node 0",
+        "api-node 1 2",
+        "api-transition x",
+        "api-transition -1",
+        "api-transition ²",
+        "api-transition 99999999999999999999",
+        "api-detailedtransition which 1",
+        "api-events 0 some",
+        "api-setstate 1 up",
+    ],
+)
 def test_wrong_words(running: Serving, words: str, capfd: pytest.CaptureFixture[str]) -> None:
     status, out, error = running.ask(*words.split())
     assert (status, out) == (2, "")

@@ -68,18 +68,21 @@ def test_folding_loses_nobody(texts: dict[int, bytes]) -> None:
 
 
 def test_alike_is_shown_once() -> None:
-    assert fold({3: b"x\n", 1: b"x\n", 2: b"y", 4: b""}) == [
-        ("node1,3", b"x\n"), ("node2", b"y\n"),
-    ]  # fmt: skip
+    assert fold({3: b"x\n", 1: b"x\n", 2: b"y", 4: b""}) == [("node1,3", b"x\n"), ("node2", b"y\n")]
 
 
 def test_folded() -> None:
     paper = Paper()
     ends = {1: Outcome(0), 2: Outcome(3), 3: Outcome(3), 4: Outcome(255, "node4 was lost")}
     show(
-        Folded(paper), (1, "stdout", b"a"), (2, "stderr", b"warn"), (2, "stdout", b"ab"),
-        (1, "stdout", b"b"), (2, "stderr", b"ing\nrest"), ends=ends,
-    )  # fmt: skip
+        Folded(paper),
+        (1, "stdout", b"a"),
+        (2, "stderr", b"warn"),
+        (2, "stdout", b"ab"),
+        (1, "stdout", b"b"),
+        (2, "stderr", b"ing\nrest"),
+        ends=ends,
+    )
     assert paper.out == "node1-2:\nab\n"
     assert paper.err == (
         "node2: warning\nnode2: rest\nonall: node4 was lost\nonall: node2-3: exit status 3\n"
@@ -91,9 +94,13 @@ def test_what_is_too_much_is_shown_live(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(gathered, "ALL_MOST", 8)
     paper = Paper()
     show(
-        Folded(paper), (1, "stdout", b"1\n2\n3\n"), (2, "stdout", b"abcd"), (1, "stdout", b"4\n"),
-        (3, "stdout", b"abcd"), (4, "stdout", b"e"),
-    )  # fmt: skip
+        Folded(paper),
+        (1, "stdout", b"1\n2\n3\n"),
+        (2, "stdout", b"abcd"),
+        (1, "stdout", b"4\n"),
+        (3, "stdout", b"abcd"),
+        (4, "stdout", b"e"),
+    )
     assert paper.out == "node1: 1\nnode1: 2\nnode1: 3\nnode1: 4\nnode2-3:\nabcd\nnode4: e\n"
     assert paper.err.count("too much to fold") == 2
 
@@ -110,11 +117,23 @@ def test_json_cuts_what_is_too_much(monkeypatch: pytest.MonkeyPatch) -> None:
     ends = {1: Outcome(0), 2: Outcome(255, "node2 was lost")}
     show(Json(paper), (1, "stdout", b"123456"), (1, "stderr", b"\xff"), ends=ends)
     assert json.loads(paper.out) == [
-        {"node": 1, "status": 0, "error": None, "stdout": "12345", "stderr": "\ufffd",
-         "truncated": True},
-        {"node": 2, "status": 255, "error": "node2 was lost", "stdout": "", "stderr": "",
-         "truncated": False},
-    ]  # fmt: skip
+        {
+            "node": 1,
+            "status": 0,
+            "error": None,
+            "stdout": "12345",
+            "stderr": "\ufffd",
+            "truncated": True,
+        },
+        {
+            "node": 2,
+            "status": 255,
+            "error": "node2 was lost",
+            "stdout": "",
+            "stderr": "",
+            "truncated": False,
+        },
+    ]
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ GROUP, EMPTY, KEPT, GONE = 40000, 50000, 40002, 40003
 MEMBERS = {
     (Kind.GROUP, GROUP): (GROUP, 40001, KEPT, GONE, os.getpid()),
     (Kind.SESSION, GROUP): (GROUP, 40001),
-}  # fmt: skip
+}
 
 
 class Nodes:
@@ -93,9 +93,12 @@ def test_what_keeps_a_group(running: Serving, nodes: Nodes) -> None:
     status, out, error = running.ask("migrate", "--check", "-g", str(GROUP))
     assert (status, error, nodes.moved) == (1, "", [])
     assert out.splitlines() == [
-        f"{GROUP} can move", "40001 can move", f"{KEPT}: it is kept", f"{KEPT}: twice",
+        f"{GROUP} can move",
+        "40001 can move",
+        f"{KEPT}: it is kept",
+        f"{KEPT}: twice",
         f"{GONE} can move",
-    ]  # fmt: skip
+    ]
 
 
 @pytest.mark.parametrize(

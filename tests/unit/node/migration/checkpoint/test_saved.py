@@ -32,9 +32,21 @@ PROGRAM = File("/bin/sleep", "1:aa", "100755 0 0", 5, 7)
 DATA = File("/srv/data", "1:bb", "100644 0 0", 5, 7, writable=True)
 OWN = Belongings(PROGRAM, PROGRAM, {0: None, 3: DATA}, [(4096, 8192, PROGRAM)])
 SAVED = Saved(
-    100000, [100000, 100001], ["sleep", "9"], (1000,) * 3, (1000,) * 3, (7,), 3, 10**9, "7.2",
-    ["sse"], 10, Clocks(1, 2, 3), [(5, 0)], OWN,
-)  # fmt: skip
+    100000,
+    [100000, 100001],
+    ["sleep", "9"],
+    (1000,) * 3,
+    (1000,) * 3,
+    (7,),
+    3,
+    10**9,
+    "7.2",
+    ["sse"],
+    10,
+    Clocks(1, 2, 3),
+    [(5, 0)],
+    OWN,
+)
 
 
 def write(directory: Path, key: bytes = KEY) -> bytes:
@@ -125,7 +137,8 @@ CHMOD = dataclasses.replace(DATA, rights="100666 0 0")
 @pytest.mark.parametrize(
     "now",
     [
-        dataclasses.replace(OWN, program=OTHER), dataclasses.replace(OWN, directory=OTHER),
+        dataclasses.replace(OWN, program=OTHER),
+        dataclasses.replace(OWN, directory=OTHER),
         dataclasses.replace(OWN, descriptors={0: None, 3: OTHER}),
         dataclasses.replace(OWN, descriptors={0: None, 3: CHMOD}),
         dataclasses.replace(OWN, descriptors={0: None, 3: None}),
@@ -135,7 +148,7 @@ CHMOD = dataclasses.replace(DATA, rights="100666 0 0")
         dataclasses.replace(OWN, mappings=[(8192, 12288, PROGRAM)]),
         dataclasses.replace(OWN, mappings=[(4096, 8192, None)]),
     ],
-)  # fmt: skip
+)
 def test_other_files_are_seen(now: Belongings) -> None:
     with pytest.raises(CannotMove, match="another file"):
         OWN.check_restored(now, ())
@@ -180,10 +193,14 @@ def test_which_files_may_have_changed(tmp_path: Path, monkeypatch: pytest.Monkey
 @pytest.mark.parametrize(
     ("uid", "gid", "groups", "may"),
     [
-        (1000, 1000, (7,), True), (1000, 1000, (7, 8), True), (0, 0, (), True),
-        (1001, 1000, (7,), False), (1000, 1000, (), False), (1000, 7, (), False),
+        (1000, 1000, (7,), True),
+        (1000, 1000, (7, 8), True),
+        (0, 0, (), True),
+        (1001, 1000, (7,), False),
+        (1000, 1000, (), False),
+        (1000, 7, (), False),
     ],
-)  # fmt: skip
+)
 def test_who_may_be_what_was_saved(
     uid: int, gid: int, groups: tuple[int, ...], *, may: bool
 ) -> None:
@@ -234,12 +251,15 @@ def test_each_standard_descriptor_gets_its_own_entry(tmp_path: Path) -> None:
             message(_1=entry, _2=0, _3=FileType.REGULAR if entry == 4 else FileType.TTY, _4=fd)
             for fd, entry in numbers.items()
         ),
-    )  # fmt: skip
+    )
     assert rewrite.free_terminals(tmp_path, [0, 1, 2, 5]) == [(3, 0), (5, 1), (6, 2)]
     external = FileType.EXTERNAL
     assert list_files(tmp_path) == {
-        0: (3, external), 1: (5, external), 2: (6, external), 5: (3, external),
+        0: (3, external),
+        1: (5, external),
+        2: (6, external),
+        5: (3, external),
         6: (4, FileType.REGULAR),
-    }  # fmt: skip
+    }
     details = [Fields(one.text(15)).number(1) for one in Image(tmp_path / "files.img").entries]
     assert details == [3, 0, 5, 6]

@@ -88,11 +88,14 @@ def test_a_question_is_answered_with_a_descriptor(path: Path) -> None:
 @pytest.mark.parametrize(
     ("question", "verdict"),
     [
-        (Question.DUMPED, Verdict.CONTINUE), (Question.FILE, Verdict.REFUSED),
-        (Question.READY, Verdict.KILL), (Question.HOME, Verdict.REFUSED),
-        (Question.HELD, Verdict.CONTINUE), (Question.CRIU, Verdict.REFUSED),
+        (Question.DUMPED, Verdict.CONTINUE),
+        (Question.FILE, Verdict.REFUSED),
+        (Question.READY, Verdict.KILL),
+        (Question.HOME, Verdict.REFUSED),
+        (Question.HELD, Verdict.CONTINUE),
+        (Question.CRIU, Verdict.REFUSED),
     ],
-)  # fmt: skip
+)
 def test_of_a_move_that_nobody_knows_it_stays_where_it_was(
     path: Path, question: Question, verdict: Verdict
 ) -> None:

@@ -98,10 +98,19 @@ def test_a_message_in_a_message_is_changed() -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        b"\x80", b"\x08", b"\x08\x80", b"\x08" + b"\xff" * 11, b"\x0a", b"\x0a\x05abcd", b"\x0b",
-        b"\x0c", b"\x0f", b"\x09abcdefg", b"\x0dabc",
+        b"\x80",
+        b"\x08",
+        b"\x08\x80",
+        b"\x08" + b"\xff" * 11,
+        b"\x0a",
+        b"\x0a\x05abcd",
+        b"\x0b",
+        b"\x0c",
+        b"\x0f",
+        b"\x09abcdefg",
+        b"\x0dabc",
     ],
-)  # fmt: skip
+)
 def test_what_is_no_message_is_refused(data: bytes) -> None:
     with pytest.raises(ProtocolError):
         Fields(data)

@@ -39,12 +39,15 @@ def core() -> Fields:
 def test_files_are_found_by_descriptor(tmp_path: Path) -> None:
     write(
         tmp_path / "fdinfo-2.img",
-        message(_1=5, _2=0, _3=FileType.TTY, _4=0), message(_1=5, _2=0, _3=FileType.TTY, _4=1),
+        message(_1=5, _2=0, _3=FileType.TTY, _4=0),
+        message(_1=5, _2=0, _3=FileType.TTY, _4=1),
         message(_1=6, _2=0, _3=FileType.REGULAR, _4=7),
-    )  # fmt: skip
+    )
     assert rewrite.list_files(tmp_path) == {
-        0: (5, FileType.TTY), 1: (5, FileType.TTY), 7: (6, FileType.REGULAR),
-    }  # fmt: skip
+        0: (5, FileType.TTY),
+        1: (5, FileType.TTY),
+        7: (6, FileType.REGULAR),
+    }
 
 
 def test_files_that_stay_are_the_plugins(tmp_path: Path) -> None:
@@ -56,9 +59,10 @@ def test_files_that_stay_are_the_plugins(tmp_path: Path) -> None:
     write(tmp_path / "files.img", regular, pipe, tty, ours)
     write(
         tmp_path / "fdinfo-2.img",
-        message(_1=1, _2=0, _3=FileType.REGULAR, _4=9), message(_1=2, _2=0, _3=FileType.PIPE, _4=1),
+        message(_1=1, _2=0, _3=FileType.REGULAR, _4=9),
+        message(_1=2, _2=0, _3=FileType.PIPE, _4=1),
         message(_1=3, _2=0, _3=FileType.TTY, _4=0),
-    )  # fmt: skip
+    )
     write(tmp_path / "tty-info.img")
     rewrite.make_external(tmp_path, {2, 3, 4})
     files = {entry.number(2): entry for entry in Image(tmp_path / "files.img").entries}

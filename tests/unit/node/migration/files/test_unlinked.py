@@ -54,21 +54,31 @@ def test_files_are_found_by_another_name_or_their_handle(tmp_path: Path, images:
         gone.unlink()
         handle = identify(f"/proc/self/fd/{second.fileno()}").partition(":")[2]
         write(
-            images / "files.img", regular(1, linked), regular(2, gone), regular(3, kept),
-            regular(4, tmp_path / "criu's link"), {1: FileType.EXTERNAL, 2: 5},
-        )  # fmt: skip
+            images / "files.img",
+            regular(1, linked),
+            regular(2, gone),
+            regular(3, kept),
+            regular(4, tmp_path / "criu's link"),
+            {1: FileType.EXTERNAL, 2: 5},
+        )
         fds = {first.fileno(): 1, second.fileno(): 2, third.fileno(): 3}
         write(images / "fdinfo-2.img", *({1: one, 3: 1, 4: fd} for fd, one in fds.items()))
         # One file has become the plugin's, and another is none of the root's open files.
         write(
-            images / "remap-fpath.img", {1: 1, 2: 4, 3: 0}, {1: 2, 2: 0, 3: 1}, {1: 5, 2: 0, 3: 1},
+            images / "remap-fpath.img",
+            {1: 1, 2: 4, 3: 0},
+            {1: 2, 2: 0, 3: 1},
+            {1: 5, 2: 0, 3: 1},
             {1: 3, 2: 0, 3: 2},
-        )  # fmt: skip
+        )
         with standing(pass_fds=list(fds)) as process:
             unlinked.find_names(process.pid, images)
     assert names(images) == {
-        1: str(tmp_path / "other"), 2: f"/.ssi-handle:{handle}", 3: str(kept), 5: "",
-    }  # fmt: skip
+        1: str(tmp_path / "other"),
+        2: f"/.ssi-handle:{handle}",
+        3: str(kept),
+        5: "",
+    }
     (left,) = Image(images / "remap-fpath.img").entries
     assert left.number(1) == 3
 

@@ -45,9 +45,12 @@ def write(image: Path, *entries: bytes) -> None:
 def test_what_follows(tmp_path: Path) -> None:
     image = tmp_path / "pagemap-7.img"
     write(
-        image, entry(_1=1), entry(_1=0x1000, _2=3, _4=PRESENT), entry(_1=0x8000, _2=5, _4=LAZY),
+        image,
+        entry(_1=1),
+        entry(_1=0x1000, _2=3, _4=PRESENT),
+        entry(_1=0x8000, _2=5, _4=LAZY),
         entry(_1=2**46, _2=2**18, _4=LAZY),
-    )  # fmt: skip
+    )
     assert find_missing(image) == [(0x8000, 5), (2**46, 2**18)]
 
 
@@ -66,9 +69,13 @@ def test_what_the_dump_has_not_seen_is_added_once(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("script", "size", "worth"),
-    [(OWN, LEAST, True), (OWN, LEAST // 8, False), (SHARED, LEAST, False),
-     (f"{OWN}; {SHARED.replace('memory', 'more')}", LEAST, False)],
-)  # fmt: skip
+    [
+        (OWN, LEAST, True),
+        (OWN, LEAST // 8, False),
+        (SHARED, LEAST, False),
+        (f"{OWN}; {SHARED.replace('memory', 'more')}", LEAST, False),
+    ],
+)
 def test_whose_memory_follows(script: str, size: int, *, worth: bool) -> None:
     words = [sys.executable, "-c", script.format(size=size) + HOLD]
     with running(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:

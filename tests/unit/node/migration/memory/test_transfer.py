@@ -64,9 +64,11 @@ def head(
 
 @pytest.mark.parametrize("expected", [0, 3, 8, 500])
 def test_pages_become_images(
-    tmp_path: Path, pair: tuple[socket.socket, socket.socket], monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    pair: tuple[socket.socket, socket.socket],
+    monkeypatch: pytest.MonkeyPatch,
     expected: int,
-) -> None:  # fmt: skip
+) -> None:
     monkeypatch.setattr(pages, "PIECE", 2 * PAGE + 5)
     monkeypatch.setattr(pages, "STEP", 3 * PAGE)
     ours, theirs = pair
@@ -140,12 +142,18 @@ def test_pages_that_come_behind_have_an_end(
 @pytest.mark.parametrize(
     "data",
     [
-        b"", b"short", head(7), head(99), head(ADD, count=1), head(OPEN, kind=3),
+        b"",
+        b"short",
+        head(7),
+        head(99),
+        head(ADD, count=1),
+        head(OPEN, kind=3),
         head(OPEN, kind=1),
         head(OPEN, kind=1) + head(ADD, flags=PRESENT, count=2) + bytes(PAGE),
-        head(OPEN, kind=1) + head(OPEN, kind=7), bytes(range(64)),
+        head(OPEN, kind=1) + head(OPEN, kind=7),
+        bytes(range(64)),
     ],
-)  # fmt: skip
+)
 def test_what_are_no_pages_is_refused(
     tmp_path: Path, pair: tuple[socket.socket, socket.socket], data: bytes
 ) -> None:
@@ -171,9 +179,10 @@ def test_images_come_as_they_were(
         (source / name).write_bytes(data)
     (source / "log").write_bytes(b"stays")
     with (
-        patch.object(transfer, "SMALL", small), connected() as (ours, theirs),
+        patch.object(transfer, "SMALL", small),
+        connected() as (ours, theirs),
         doing(lambda: transfer.send_images(theirs, source)),
-    ):  # fmt: skip
+    ):
         transfer.receive_images(ours, target)
     assert {path.name: path.read_bytes() for path in target.iterdir()} == images
 
@@ -199,11 +208,18 @@ END = pack(b"", b"")
 @pytest.mark.parametrize(
     "data",
     [
-        b"", b"x", END[:-1], pack(b"a.img", b"abc"), pack(b"a.img", b"abc", 4),
-        pack(b"../a.img", b"x") + END, pack(b"a/b.img", b"x") + END, pack(b"log", b"x") + END,
-        pack(b"x" * 200 + b".img", b"x") + END, pack(b"", b"", 7)[:5],
+        b"",
+        b"x",
+        END[:-1],
+        pack(b"a.img", b"abc"),
+        pack(b"a.img", b"abc", 4),
+        pack(b"../a.img", b"x") + END,
+        pack(b"a/b.img", b"x") + END,
+        pack(b"log", b"x") + END,
+        pack(b"x" * 200 + b".img", b"x") + END,
+        pack(b"", b"", 7)[:5],
     ],
-)  # fmt: skip
+)
 def test_what_are_no_images_is_refused(
     tmp_path: Path, pair: tuple[socket.socket, socket.socket], data: bytes
 ) -> None:

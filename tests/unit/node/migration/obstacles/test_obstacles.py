@@ -45,11 +45,15 @@ def usual() -> Usual:
 def running(code: str) -> Iterator[subprocess.Popen[str]]:
     """A process that has run `code`, and waits."""
     with subprocess.Popen(
-        [sys.executable, "-c", HEAD + code + TAIL], cwd="/", text=True,
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+        [sys.executable, "-c", HEAD + code + TAIL],
+        cwd="/",
+        text=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
         # Avoid an orphaned process group, which a terminal's signals do not stop.
         process_group=0,
-    ) as process:  # fmt: skip
+    ) as process:
         try:
             assert process.stdout
             assert process.stdout.readline() == "ready\n"
@@ -75,36 +79,45 @@ def test_a_plain_process_can_move() -> None:
 
 
 def test_what_comes_along_is_no_obstacle() -> None:
-    assert look(
-        "kept = [socket.socketpair(), os.pipe(), select.epoll(), socket.socket(), "
-        "os.memfd_create('m'), open('/dev/null'), open('/etc/passwd'), mmap.mmap(-1, 4096)]"
-    ) == []  # fmt: skip
+    assert (
+        look(
+            "kept = [socket.socketpair(), os.pipe(), select.epoll(), socket.socket(), "
+            "os.memfd_create('m'), open('/dev/null'), open('/etc/passwd'), mmap.mmap(-1, 4096)]"
+        )
+        == []
+    )
 
 
 @pytest.mark.parametrize(
     ("code", "words"),
     [
-        ("a = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)",
-         "descriptor 3 is a netlink socket"),
-        ("a = socket.socket(socket.AF_UNIX); a.bind('\\0ssi-test-' + str(os.getpid())); a.listen()",
-         "descriptor 3 is a Unix socket that listens"),
+        (
+            "a = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)",
+            "descriptor 3 is a netlink socket",
+        ),
+        (
+            "a = socket.socket(socket.AF_UNIX)\n"
+            "a.bind('\\0ssi-test-' + str(os.getpid())); a.listen()",
+            "descriptor 3 is a Unix socket that listens",
+        ),
         ("a = os.pidfd_open(os.getpid())", "descriptor 3 is a descriptor of pidfd"),
         ("a = os.open('/dev/ptmx', os.O_RDWR)", "descriptor 3 is the device /dev/ptmx"),
         ("a = open('/proc/self/stat')", r"descriptor 3 is this node's own: /proc/\d+/stat"),
         ("os.chdir('/proc/self')", r"its working directory is this node's own: /proc/\d+"),
-        ("ctypes.CDLL(None).prctl(38, 1, 0, 0, 0)\n"
-         "class F(ctypes.Structure): _fields_ = [('n', ctypes.c_ushort), ('p', ctypes.c_void_p)]\n"
-         "code = (ctypes.c_uint64 * 1)(0x7fff000000000006)\n"
-         "assert not ctypes.CDLL(None).prctl(22, 2, ctypes.byref(F(1, ctypes.addressof(code))))",
-         "the process has a seccomp filter of its own"),
+        (
+            "ctypes.CDLL(None).prctl(38, 1, 0, 0, 0)\n"
+            "class F(ctypes.Structure):\n"
+            "    _fields_ = [('n', ctypes.c_ushort), ('p', ctypes.c_void_p)]\n"
+            "code = (ctypes.c_uint64 * 1)(0x7fff000000000006)\n"
+            "assert not ctypes.CDLL(None).prctl(22, 2, ctypes.byref(F(1, ctypes.addressof(code))))",
+            "the process has a seccomp filter of its own",
+        ),
         ("assert ctypes.CDLL(None).ptrace(0, 0, 0, 0) == 0", r"process \d+ traces this process"),
     ],
-)  # fmt: skip
+)
 def test_an_obstacle_has_a_name(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # The files of procfs are not on a node's root.
-    monkeypatch.setattr(
-        descriptors, "SYSROOT", Path("/nowhere" if "/proc/self" in code else "/")
-    )  # fmt: skip
+    monkeypatch.setattr(descriptors, "SYSROOT", Path("/nowhere" if "/proc/self" in code else "/"))
     found = look(code)
     assert any(re.fullmatch(words, line) for line in found), found
 
@@ -118,27 +131,40 @@ def sleeps(pid: int) -> bool:
     ("code", "words"),
     [
         ("a, b = socket.socketpair()\nif not os.fork(): a.close(); signal.pause()\nb.close()", []),
-        ("a, b = socket.socketpair()\nif not os.fork(): signal.pause()\nb.close()",
-         ["descriptor 3 is a Unix socket that process {child} has as well"]),
-        ("a, b = socket.socketpair()\nif not os.fork(): b.close(); signal.pause()",
-         ["descriptor 3 is a Unix socket that process {child} has as well"]),
-        ("a, b = socket.socketpair(type=socket.SOCK_SEQPACKET)\n"
-         "if not os.fork(): a.close(); signal.pause()\nb.close()", []),
-        ("a, b = socket.socketpair(); socket.send_fds(b, [b'x'], [0])\n"
-         "if not os.fork(): a.close(); signal.pause()\nb.close()",
-         ["descriptor 3 is a Unix socket with descriptors that are not received yet"]),
-        ("a, b = socket.socketpair(); a.setsockopt(1, socket.SO_PASSCRED, 1)\n"
-         "if not os.fork(): a.close(); signal.pause()\nb.close()",
-         ["descriptor 3 is a Unix socket that receives credentials (SO_PASSCRED)"]),
-        ("c = socket.socket(socket.AF_UNIX)\n"
-         "c.bind('\\0ssi-test-' + str(os.getpid())); c.listen()\n"
-         "a = socket.socket(socket.AF_UNIX); a.connect(c.getsockname())\n"
-         "d, _ = c.accept(); c.close()\n"
-         "if not os.fork(): a.close(); signal.pause()\nd.close()",
-         ["descriptor 4 is a Unix socket connected by the name @ssi-test-{parent}"]),
+        (
+            "a, b = socket.socketpair()\nif not os.fork(): signal.pause()\nb.close()",
+            ["descriptor 3 is a Unix socket that process {child} has as well"],
+        ),
+        (
+            "a, b = socket.socketpair()\nif not os.fork(): b.close(); signal.pause()",
+            ["descriptor 3 is a Unix socket that process {child} has as well"],
+        ),
+        (
+            "a, b = socket.socketpair(type=socket.SOCK_SEQPACKET)\n"
+            "if not os.fork(): a.close(); signal.pause()\nb.close()",
+            [],
+        ),
+        (
+            "a, b = socket.socketpair(); socket.send_fds(b, [b'x'], [0])\n"
+            "if not os.fork(): a.close(); signal.pause()\nb.close()",
+            ["descriptor 3 is a Unix socket with descriptors that are not received yet"],
+        ),
+        (
+            "a, b = socket.socketpair(); a.setsockopt(1, socket.SO_PASSCRED, 1)\n"
+            "if not os.fork(): a.close(); signal.pause()\nb.close()",
+            ["descriptor 3 is a Unix socket that receives credentials (SO_PASSCRED)"],
+        ),
+        (
+            "c = socket.socket(socket.AF_UNIX)\n"
+            "c.bind('\\0ssi-test-' + str(os.getpid())); c.listen()\n"
+            "a = socket.socket(socket.AF_UNIX); a.connect(c.getsockname())\n"
+            "d, _ = c.accept(); c.close()\n"
+            "if not os.fork(): a.close(); signal.pause()\nd.close()",
+            ["descriptor 4 is a Unix socket connected by the name @ssi-test-{parent}"],
+        ),
     ],
     ids=["a-pair", "shared", "both", "messages", "descriptors", "credentials", "a-name"],
-)  # fmt: skip
+)
 def test_a_pair_with_another_process(
     code: str, words: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -165,16 +191,22 @@ if ctypes.CDLL(None).syscall(56, {flags} | signal.SIGCHLD, 0, 0, 0, 0) == 0: sig
         ("a = mmap.mmap(-1, 4096)", "the process shares anonymous memory with process {child}"),
         ("a = mmap.mmap(-1, 4096, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)", ""),
         ("a = os.memfd_create('m')", "the process shares memory, /memfd:m, with process {child}"),
-        ("b = os.memfd_create('m'); os.ftruncate(b, 9); a = mmap.mmap(b, 9); os.close(b)",
-         "the process shares memory, /memfd:m, with process {child}"),
+        (
+            "b = os.memfd_create('m'); os.ftruncate(b, 9); a = mmap.mmap(b, 9); os.close(b)",
+            "the process shares memory, /memfd:m, with process {child}",
+        ),
         ("a = os.eventfd(0)", "descriptor 3 is an eventfd that process {child} has as well"),
         ("a = select.epoll()", "descriptor 3 is an epoll that process {child} has as well"),
-        ("a = ctypes.CDLL(None).inotify_init()",
-         "descriptor 3 is an inotify that process {child} has as well"),
-        ("a = ctypes.CDLL(None).timerfd_create(0, 0)",
-         "descriptor 3 is a timer that process {child} has as well"),
+        (
+            "a = ctypes.CDLL(None).inotify_init()",
+            "descriptor 3 is an inotify that process {child} has as well",
+        ),
+        (
+            "a = ctypes.CDLL(None).timerfd_create(0, 0)",
+            "descriptor 3 is a timer that process {child} has as well",
+        ),
     ],
-)  # fmt: skip
+)
 def test_what_a_child_has_as_well(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
     check_shared(f"{code}\nif not os.fork(): signal.pause()", words, monkeypatch)
 
@@ -258,8 +290,9 @@ def test_who_stopped_a_process() -> None:
             found = list_obstacles(process.pid, usual())
             assert found == (
                 ["the process was stopped by SIGTTIN and waits for its turn at the terminal"]
-                if number == signal.SIGTTIN else []
-            )  # fmt: skip
+                if number == signal.SIGTTIN
+                else []
+            )
             # The process is stopped again as soon as it has a CPU.
             wait_until(lambda: state_of(process.pid) == "T", "it is stopped")
             os.kill(process.pid, signal.SIGCONT)

@@ -22,8 +22,10 @@ def test_a_process_that_listens_and_talks() -> None:
         found = sockets.list_of(os.getpid())
         own = found[server.fileno()]
         assert (own.port, own.listens, own.unread) == (
-            Port(Protocol.TCP, server.getsockname()[1]), True, 1,
-        )  # fmt: skip
+            Port(Protocol.TCP, server.getsockname()[1]),
+            True,
+            1,
+        )
         assert found[client.fileno()].ends == (*client.getsockname(), *server.getsockname())
         assert not found[client.fileno()].listens
         assert found[datagrams.fileno()].listens

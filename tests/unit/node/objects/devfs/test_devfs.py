@@ -132,9 +132,15 @@ def test_streams_of_other_nodes() -> None:
 @pytest.mark.parametrize(
     "name",
     [
-        ".stream1-1-10666-0", ".stream1-1-60600-0", ".stream0-1-10600-0", ".stream256-1-10600-0",
-        ".stream1-1000000000000-10600-0", ".stream1-1-10600", ".streams", "node1",
+        ".stream1-1-10666-0",
+        ".stream1-1-60600-0",
+        ".stream0-1-10600-0",
+        ".stream256-1-10600-0",
+        ".stream1-1000000000000-10600-0",
+        ".stream1-1-10600",
+        ".streams",
+        "node1",
     ],
-)  # fmt: skip
+)
 def test_no_streams(name: str) -> None:
     assert streams.look_up(name) is None

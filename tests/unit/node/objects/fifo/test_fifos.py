@@ -31,9 +31,14 @@ def view_of(**boots: str) -> View:
 
 
 def do(
-    fifos: Objects, view: View, operation: str, node: int, boot: str, name: str = NAME,
+    fifos: Objects,
+    view: View,
+    operation: str,
+    node: int,
+    boot: str,
+    name: str = NAME,
     table: Table = Table.FIFO,
-) -> Objects:  # fmt: skip
+) -> Objects:
     """Return the objects after one operation."""
     return transmit(Claim(table, name, Home(node, boot)), do=operation).apply(fifos, view)
 

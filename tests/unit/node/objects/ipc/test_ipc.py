@@ -38,9 +38,14 @@ def view_of(*homes: Home) -> View:
 
 
 def do(
-    ipc: Objects, view: View, operation: str, home: Home, table: Table = Table.KEY, name: str = KEY,
+    ipc: Objects,
+    view: View,
+    operation: str,
+    home: Home,
+    table: Table = Table.KEY,
+    name: str = KEY,
     **fields: object,
-) -> Objects:  # fmt: skip
+) -> Objects:
     """Apply an operation after a round trip through a message."""
     sent = Take(home, **fields) if operation == "take" else Claim(table, name, home)
     changed = transmit(sent, do=operation).apply(ipc, view)
@@ -111,12 +116,16 @@ def test_objects_of_a_dead_node_are_taken_once(both: tuple[Objects, View]) -> No
 @pytest.mark.parametrize(
     "fields",
     [
-        {"name": "3-00000001"}, {"name": "1-1"}, {"table": "range", "name": "0"},
-        {"table": "range", "name": "1024"}, {"table": "moved", "name": "1-x"}, {"table": "x"},
+        {"name": "3-00000001"},
+        {"name": "1-1"},
+        {"table": "range", "name": "0"},
+        {"table": "range", "name": "1024"},
+        {"table": "moved", "name": "1-x"},
+        {"table": "x"},
         {"do": "else"},
     ],
     ids=str,
-)  # fmt: skip
+)
 def test_invalid_operations_are_refused(both: tuple[Objects, View], fields: Message) -> None:
     ipc, view = both
     with pytest.raises(ProtocolError):

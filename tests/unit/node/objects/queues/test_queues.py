@@ -25,9 +25,14 @@ def view_of(**boots: str) -> View:
 
 
 def do(
-    queues: Objects, view: View, operation: str, node: int, boot: str, name: str = NAME,
+    queues: Objects,
+    view: View,
+    operation: str,
+    node: int,
+    boot: str,
+    name: str = NAME,
     table: Table = Table.QUEUE,
-) -> Objects:  # fmt: skip
+) -> Objects:
     """Return the objects after one operation."""
     return transmit(Claim(table, name, Home(node, boot)), do=operation).apply(queues, view)
 

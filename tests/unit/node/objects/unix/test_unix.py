@@ -42,11 +42,15 @@ def test_the_empty_name_survives_wire_and_packing() -> None:
 @pytest.mark.parametrize(
     "name",
     [
-        SocketName(7, b""), SocketName(0, b"/x"), SocketName(7, b"x" * 108),
-        SocketName(7, b"a\0b"), SocketName(2**64, b"/x"), SocketName(-1, b"/x"),
+        SocketName(7, b""),
+        SocketName(0, b"/x"),
+        SocketName(7, b"x" * 108),
+        SocketName(7, b"a\0b"),
+        SocketName(2**64, b"/x"),
+        SocketName(-1, b"/x"),
     ],
     ids=str,
-)  # fmt: skip
+)
 def test_invalid_names_are_refused(name: SocketName) -> None:
     with pytest.raises(ProtocolError):
         SocketName.load(sent(name))

@@ -49,8 +49,9 @@ def tcp(number: int) -> Port:
 
 def test_reads_the_table() -> None:
     assert parse_table(TABLE, "192.168.50.200") == {
-        tcp(7000): {3: Dest(20, 11), 2: Dest(0, 1)}, Port(Protocol.UDP, 53): {},
-    }  # fmt: skip
+        tcp(7000): {3: Dest(20, 11), 2: Dest(0, 1)},
+        Port(Protocol.UDP, 53): {},
+    }
     assert parse_table(TABLE, f"{NETWORK6}200") == {tcp(7000): {112: Dest(20, 1)}}
 
 
@@ -60,9 +61,16 @@ def finds(port: Port, *, at: str) -> bool:
 
 @pytest.mark.parametrize(
     ("bound", "at", "target"),
-    [("", ALL_IPV4, OWN), (OWN, OWN, OWN), (OTHER, OTHER, OTHER), ("::", ALL, OWN),
-     ("::", ALL, OWN6), ("::", ALL_IPV6, OWN6), (OWN6, OWN6, OWN6)],
-)  # fmt: skip
+    [
+        ("", ALL_IPV4, OWN),
+        (OWN, OWN, OWN),
+        (OTHER, OTHER, OTHER),
+        ("::", ALL, OWN),
+        ("::", ALL, OWN6),
+        ("::", ALL_IPV6, OWN6),
+        (OWN6, OWN6, OWN6),
+    ],
+)
 def test_finds_listeners(bound: str, at: str, target: str) -> None:
     family = socket.AF_INET6 if ":" in bound else socket.AF_INET
     with socket.create_server((bound, 0), family=family, dualstack_ipv6=at == ALL) as server:

@@ -89,9 +89,13 @@ def test_a_wrong_line_does_no_harm_to_the_others(wrong: str, fault: str) -> None
 
 @pytest.mark.parametrize(
     "servers",
-    [f"<Real_Server_Node>{TWO}</Real_Server_Node>", f"<real_server_node >{TWO}</real_server_node>",
-     SERVER.format(TWO.upper()), SERVER.format(f"{TWO}\n# <node_num>3</node_num>\n")],
-)  # fmt: skip
+    [
+        f"<Real_Server_Node>{TWO}</Real_Server_Node>",
+        f"<real_server_node >{TWO}</real_server_node>",
+        SERVER.format(TWO.upper()),
+        SERVER.format(f"{TWO}\n# <node_num>3</node_num>\n"),
+    ],
+)
 def test_case_blanks_and_comments_are_ignored(servers: str) -> None:
     assert parse_conf(f"# {cvip(SECOND)}{cvip(FIRST, servers)}") == Addresses(
         (Listed(FIRST, (2,)),)
@@ -100,9 +104,13 @@ def test_case_blanks_and_comments_are_ignored(servers: str) -> None:
 
 @pytest.mark.parametrize(
     ("more", "fault"),
-    [(f"<ip_addr>{SECOND}</ip_addr>", "a second <ip_addr>"), ("<note>shop</note>", "<note> means"),
-     ("<routing>NAT</routing>", "routing is DR"), ("</gateway>", "'</gateway>' means")],
-)  # fmt: skip
+    [
+        (f"<ip_addr>{SECOND}</ip_addr>", "a second <ip_addr>"),
+        ("<note>shop</note>", "<note> means"),
+        ("<routing>NAT</routing>", "routing is DR"),
+        ("</gateway>", "'</gateway>' means"),
+    ],
+)
 def test_a_fault_that_names_no_node_leaves_the_address_in_force(more: str, fault: str) -> None:
     found = parse_conf(cvip(FIRST, f"\n{more}"))
     assert found.listed == (Listed(FIRST),)

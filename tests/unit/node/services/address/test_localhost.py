@@ -28,16 +28,22 @@ def test_an_alias_has_the_checksum_of_the_loopback(address: str) -> None:
 
 @pytest.mark.parametrize(
     ("serving", "leaving", "chosen"),
-    [({2, 3}, set(), [2, 3, 2]), ({2}, {2}, [MOVING] * 3), ({2, 3}, {2}, [3, MOVING, None]),
-     ({3}, {2}, [3, MOVING, None])],
-)  # fmt: skip
+    [
+        ({2, 3}, set(), [2, 3, 2]),
+        ({2}, {2}, [MOVING] * 3),
+        ({2, 3}, {2}, [3, MOVING, None]),
+        ({3}, {2}, [3, MOVING, None]),
+    ],
+)
 def test_chooses_a_server(serving: set[int], leaving: set[int], chosen: list[int | None]) -> None:
     nodes = 1, 2, 3
     view = View(nodes={n: Node(NodeState.UP, "life", 0.0) for n in nodes})
-    listeners = Listeners(tuple(
-        Listening(n, "life", {ALL: (PORT,) * (n in serving)}, (PORT,) * (n in leaving))
-        for n in nodes
-    ))  # fmt: skip
+    listeners = Listeners(
+        tuple(
+            Listening(n, "life", {ALL: (PORT,) * (n in serving)}, (PORT,) * (n in leaving))
+            for n in nodes
+        )
+    )
     state = State(view=view, listeners=listeners)
     assert [dict(choose_servers(state, n, "::1")).get(PORT) for n in nodes] == chosen
 

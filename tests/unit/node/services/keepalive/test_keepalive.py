@@ -466,8 +466,11 @@ def test_a_programs_file() -> None:
     assert isinstance(found, Program)
     assert found.args == ("-c", "/etc/my server", "-x")
     assert (found.user, found.max_errors, found.term_wait_s, found.term_signal) == (
-        "www-data", 3, 0.5, 2
-    )  # fmt: skip
+        "www-data",
+        3,
+        0.5,
+        2,
+    )
     assert (found.probation_s, found.log) == (300.0, "/var/log/keepalive/server.log")
 
 

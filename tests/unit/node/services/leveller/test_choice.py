@@ -32,10 +32,15 @@ def busy(wanted: float, **changes: Any) -> Load:
 @pytest.mark.parametrize(
     ("here", "there", "target"),
     [
-        (2.0, 0.0, 2), (3.0, 1.0, 2), (7.0, 5.0, 2),
-        (1.0, 0.0, None), (2.0, 1.0, None), (2.2, 0.9, None), (5.0, 4.0, None),
+        (2.0, 0.0, 2),
+        (3.0, 1.0, 2),
+        (7.0, 5.0, 2),
+        (1.0, 0.0, None),
+        (2.0, 1.0, None),
+        (2.2, 0.9, None),
+        (5.0, 4.0, None),
     ],
-)  # fmt: skip
+)
 def test_a_process_moves_if_that_makes_the_nodes_more_alike(
     here: float, there: float, target: int | None
 ) -> None:
@@ -60,10 +65,13 @@ def test_as_many_as_there_are_cpus_do_not_wait() -> None:
 @pytest.mark.parametrize(
     "changes",
     [
-        {"here_s": 0.5}, {"has_moved": True, "here_s": REST_S - 0.1}, {"wanted": 0.1},
-        {"ran_s": MOVE_S / 4}, {"memory_mib": 750},
+        {"here_s": 0.5},
+        {"has_moved": True, "here_s": REST_S - 0.1},
+        {"wanted": 0.1},
+        {"ran_s": MOVE_S / 4},
+        {"memory_mib": 750},
     ],
-)  # fmt: skip
+)
 def test_who_stays(changes: dict[str, Any]) -> None:
     job = dataclasses.replace(LONG, **changes)
     assert choose_move([job], busy(2.0), {2: IDLE}) is None
@@ -117,9 +125,15 @@ def test_a_new_process_begins_here_unless_another_node_is_clearly_better() -> No
 
 @pytest.mark.parametrize(
     "wrong",
-    [{"wanted": "2"}, {"wanted": float("nan")}, {"processors": 0}, {"speed": 0},
-     {"memory_mib": 0}, {"free_mib": -1}],
-)  # fmt: skip
+    [
+        {"wanted": "2"},
+        {"wanted": float("nan")},
+        {"processors": 0},
+        {"speed": 0},
+        {"memory_mib": 0},
+        {"free_mib": -1},
+    ],
+)
 def test_refuses(wrong: dict[str, Any]) -> None:
     good = wire.decode(wire.encode(IDLE))
     assert wire.load(Load, good) == IDLE

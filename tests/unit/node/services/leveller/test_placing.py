@@ -25,11 +25,15 @@ def load(**changes):
 @pytest.mark.parametrize(
     ("here", "there", "limit"),
     [
-        (IDLE, IDLE, 1), (load(wanted=9.0), IDLE, 1), (IDLE, load(wanted=2.0), 3),
-        (load(processors=4), IDLE, 4), (IDLE, load(speed=2.0), 0), (load(free_mib=0), IDLE, 0),
+        (IDLE, IDLE, 1),
+        (load(wanted=9.0), IDLE, 1),
+        (IDLE, load(wanted=2.0), 3),
+        (load(processors=4), IDLE, 4),
+        (IDLE, load(speed=2.0), 0),
+        (load(free_mib=0), IDLE, 0),
         (IDLE, load(wanted=1000.0), None),
     ],
-)  # fmt: skip
+)
 def test_the_run_queue_from_which_programs_begin_elsewhere(here, there, limit):
     assert find_limit({1: here, 2: there, 3: load(wanted=2000.0)}, 1) == limit
 
@@ -42,12 +46,15 @@ def test_no_program_leaves_a_lone_node_or_a_node_that_is_switched_off():
 @pytest.mark.parametrize(
     ("facts", "count"),
     [
-        ({"is_running": True}, 1), ({"wanted": 0.9}, 0), ({"wanted": 2.5}, 2.5),
+        ({"is_running": True}, 1),
+        ({"wanted": 0.9}, 0),
+        ({"wanted": 2.5}, 2.5),
         ({"is_running": True, "is_fork": True}, 0),
         ({"is_running": True, "is_fork": True, "ran_s": 0.1}, 1),
-        ({"is_running": True, "name": "place"}, 0), ({"pid": 6, "name": "place"}, 1),
+        ({"is_running": True, "name": "place"}, 0),
+        ({"pid": 6, "name": "place"}, 1),
     ],
-)  # fmt: skip
+)
 def test_what_counts_on_the_run_queue(facts, count):
     assert count_queue([Process(**{"pid": 5, "file": -1, **facts})], {6}) == count
 

@@ -43,30 +43,52 @@ def test_fstab_has_escapes_comments_and_openssis_options():
     assert parse_fstab(text) == ([line], [])
 
 
-@pytest.mark.parametrize("text", [
-    "a /b", "a b tmpfs", "a /b tmpfs node=0", "a /b tmpfs node=", "a /b tmpfs node=1,2",
-    "a /b tmpfs ro, noexec", "a /b\\000 tmpfs", f"a /{'b' * 600} tmpfs",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a /b",
+        "a b tmpfs",
+        "a /b tmpfs node=0",
+        "a /b tmpfs node=",
+        "a /b tmpfs node=1,2",
+        "a /b tmpfs ro, noexec",
+        "a /b\\000 tmpfs",
+        f"a /{'b' * 600} tmpfs",
+    ],
+)
 def test_a_bad_line_is_named_and_the_others_count(text):
     (line,), (error,) = parse_fstab(f"a /c tmpfs\n{text}")
     assert line.mount.target == "/c"
     assert error.startswith("/etc/fstab, line 2: ")
 
 
-@pytest.mark.parametrize(("text", "nodes"), [
-    ("tmpfs /a tmpfs", EVERY_NODE), ("tmpfs /a tmpfs node=3:1", (3, 1)),
-    ("/run/a /a none bind", EVERY_NODE), ("//server/a /a cifs", EVERY_NODE),
-    ("UUID=1 /a ext4 node=3:1", (3, 1)), ("/dev/sdb none swap node=*", EVERY_NODE),
-    ("LABEL=own /a ext4 node=*", EVERY_NODE),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("text", "nodes"),
+    [
+        ("tmpfs /a tmpfs", EVERY_NODE),
+        ("tmpfs /a tmpfs node=3:1", (3, 1)),
+        ("/run/a /a none bind", EVERY_NODE),
+        ("//server/a /a cifs", EVERY_NODE),
+        ("UUID=1 /a ext4 node=3:1", (3, 1)),
+        ("/dev/sdb none swap node=*", EVERY_NODE),
+        ("LABEL=own /a ext4 node=*", EVERY_NODE),
+    ],
+)
 def test_the_nodes_of_a_line(text, nodes):
     assert choose_nodes(parse_line(text)) == nodes
 
 
-@pytest.mark.parametrize("text", [
-    "/dev/sdb /a ext4", "LABEL=a /a auto", "/srv/image /a ext4 node=*", "UUID=1 /a xfs node=*",
-    "/dev/sdb none swap sw", "/dev/sdb /a gfs2 lockproto=lock_nolock",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "text",
+    [
+        "/dev/sdb /a ext4",
+        "LABEL=a /a auto",
+        "/srv/image /a ext4 node=*",
+        "UUID=1 /a xfs node=*",
+        "/dev/sdb none swap sw",
+        "/dev/sdb /a gfs2 lockproto=lock_nolock",
+    ],
+)
 def test_no_disk_is_mounted_by_several_nodes(text):
     with pytest.raises(UsageError, match="node=N"):
         choose_nodes(parse_line(text))
@@ -93,9 +115,10 @@ def test_command_lines():
         assert parse_words(argv, MOUNT).changes_nothing
 
 
-@pytest.mark.parametrize(("flags", "kinds"), [
-    ("-a", ["nfs", "ext4"]), ("-atnfs,xfs", ["nfs"]), ("-atnoxfs,nfs", ["ext4"]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("flags", "kinds"),
+    [("-a", ["nfs", "ext4"]), ("-atnfs,xfs", ["nfs"]), ("-atnoxfs,nfs", ["ext4"])],
+)
 def test_the_types_of_mount_all(flags, kinds):
     assert list(filter(parse_words([flags], MOUNT).selects, ["nfs", "ext4", "swap"])) == kinds
 

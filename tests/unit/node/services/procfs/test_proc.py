@@ -134,12 +134,17 @@ def test_a_place_is_its_number() -> None:
 @pytest.mark.parametrize(
     ("directory", "name"),
     [
-        (Place(40000), "nothing"), (Place(40000, "fd"), "-1"), (Place(40000, "fd"), "01"),
-        (Place(40000, "fd"), "²"), (Place(40000, "ns"), "0"), (Place(40000, "stat"), "stat"),
-        (Place(40000, "fd", 3), "stat"), (Place(40000, "task", 5, "stat"), "stat"),
+        (Place(40000), "nothing"),
+        (Place(40000, "fd"), "-1"),
+        (Place(40000, "fd"), "01"),
+        (Place(40000, "fd"), "²"),
+        (Place(40000, "ns"), "0"),
+        (Place(40000, "stat"), "stat"),
+        (Place(40000, "fd", 3), "stat"),
+        (Place(40000, "task", 5, "stat"), "stat"),
         (Place(40000, "task"), ".."),
     ],
-)  # fmt: skip
+)
 def test_what_is_nowhere(directory: Place, name: str) -> None:
     with pytest.raises(FileNotFoundError) as raised:
         directory.child(name)
@@ -165,11 +170,17 @@ def test_a_row_goes_over_the_wire() -> None:
 @pytest.mark.parametrize(
     "wrong",
     [
-        {"pid": 0}, {"pid": "1"}, {"stat": ""}, {"stat": "1 (x) S 1"}, {"stat": STAT + "\u0100"},
-        {"status": None}, {"memory": {"cmdline": "?"}}, {"memory": {"uid": -1}},
+        {"pid": 0},
+        {"pid": "1"},
+        {"stat": ""},
+        {"stat": "1 (x) S 1"},
+        {"stat": STAT + "\u0100"},
+        {"status": None},
+        {"memory": {"cmdline": "?"}},
+        {"memory": {"uid": -1}},
         {"memory": {"gid": 2**32}},
     ],
-)  # fmt: skip
+)
 def test_what_is_no_row_is_refused(wrong: Mapping[str, object]) -> None:
     with pytest.raises(ProtocolError):
         load(Row, {**decode(encode(ROW)), **wrong})
@@ -238,8 +249,10 @@ def test_memory_is_added() -> None:
     text = "MemTotal:         100 kB\nHugePages_Total:       1\nHugepagesize:       2048 kB\n"
     other = "MemTotal:          50 kB\nSomething:  3 kB\n"
     assert merge_meminfo([text, other], text).splitlines() == [
-        "MemTotal:            150 kB", "HugePages_Total:        1", "Hugepagesize:       2048 kB",
-    ]  # fmt: skip
+        "MemTotal:            150 kB",
+        "HugePages_Total:        1",
+        "Hugepagesize:       2048 kB",
+    ]
 
 
 @pytest.mark.parametrize(

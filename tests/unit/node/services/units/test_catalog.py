@@ -24,13 +24,17 @@ def make_root(root: Path, files: dict[str, str]) -> Catalog:
 
 
 def test_drop_ins_templates_aliases_and_masks(tmp_path: Path) -> None:
-    catalog = make_root(tmp_path, {
-        f"{LIB}/a@.service": "[Service]\r\nUser=%i\r\nNice=1\r\n",
-        f"{LIB}/a@.service.d/x.conf": "[Service]\nNice=2\nUMask=77\n",
-        f"{ETC}/a@.service.d/x.conf": "\ufeff[Service]\nNice=3\n",
-        f"{ETC}/b@.service": f"->{LIB}/a@.service",
-        f"{LIB}/c.service": "[Service]\n", f"{ETC}/c.service": "->/dev/null",
-    })  # fmt: skip
+    catalog = make_root(
+        tmp_path,
+        {
+            f"{LIB}/a@.service": "[Service]\r\nUser=%i\r\nNice=1\r\n",
+            f"{LIB}/a@.service.d/x.conf": "[Service]\nNice=2\nUMask=77\n",
+            f"{ETC}/a@.service.d/x.conf": "\ufeff[Service]\nNice=3\n",
+            f"{ETC}/b@.service": f"->{LIB}/a@.service",
+            f"{LIB}/c.service": "[Service]\n",
+            f"{ETC}/c.service": "->/dev/null",
+        },
+    )
     unit = catalog.load("b@me.service")
     assert (unit.name, *map(unit.one, ("User", "Nice", "UMask"))) == ("a@me.service", "me", "3", "")
     assert catalog.load("c.service").is_masked
@@ -38,23 +42,32 @@ def test_drop_ins_templates_aliases_and_masks(tmp_path: Path) -> None:
 
 def test_a_unit_wins_over_a_script_unless_a_user_has_taken_the_script_over(tmp_path: Path) -> None:
     generated = ". /usr/lib/ssi/unit-functions\n"
-    catalog = make_root(tmp_path, {
-        **{f"{LIB}/{name}.service": "[Service]\n" for name in ("package", "made", "edited")},
-        "etc/init.d/package": "#!/bin/sh\n", "etc/init.d/edited": generated,
-        "etc/init.d/made": f"# Made by ssi of the unit made.service\n{generated}",
-    })  # fmt: skip
+    catalog = make_root(
+        tmp_path,
+        {
+            **{f"{LIB}/{name}.service": "[Service]\n" for name in ("package", "made", "edited")},
+            "etc/init.d/package": "#!/bin/sh\n",
+            "etc/init.d/edited": generated,
+            "etc/init.d/made": f"# Made by ssi of the unit made.service\n{generated}",
+        },
+    )
     scripts = [catalog.load(f"{name}.service").is_script for name in ("package", "made", "edited")]
     assert scripts == [False, False, True]
 
 
 def test_a_boot_starts_what_is_enabled_and_what_that_pulls_in(tmp_path: Path) -> None:
-    catalog = make_root(tmp_path, {
-        f"{LIB}/a.service": "[Unit]\nWants=b.service network.target gone.service\n",
-        **{f"{LIB}/{name}.service": "[Service]\n" for name in ("b", "off", "systemd-x")},
-        **{f"{ETC}/default.target.wants/{name}.service": "x" for name in ("a", "systemd-x")},
-        **{f"etc/init.d/{name}": "#!/bin/sh\n" for name in ("off", "old.sh")},
-        **dict.fromkeys(("etc/rc2.d/S01off", "etc/rc3.d/S01old.sh", "etc/rc2.d/K01old.sh"), "x"),
-    })  # fmt: skip
+    catalog = make_root(
+        tmp_path,
+        {
+            f"{LIB}/a.service": "[Unit]\nWants=b.service network.target gone.service\n",
+            **{f"{LIB}/{name}.service": "[Service]\n" for name in ("b", "off", "systemd-x")},
+            **{f"{ETC}/default.target.wants/{name}.service": "x" for name in ("a", "systemd-x")},
+            **{f"etc/init.d/{name}": "#!/bin/sh\n" for name in ("off", "old.sh")},
+            **dict.fromkeys(
+                ("etc/rc2.d/S01off", "etc/rc3.d/S01old.sh", "etc/rc2.d/K01old.sh"), "x"
+            ),
+        },
+    )
     assert catalog.find_enabled() == {"a.service": "2345", "b.service": "2345", "old.service": "3"}
 
 

@@ -62,8 +62,14 @@ class Life:
         return self.status.phase
 
 
-ALL = ("ExecStartPre=pre", "ExecStart=main", "ExecStartPost=post", "ExecReload=reload",
-       "ExecStop=stop", "ExecStopPost=last")  # fmt: skip
+ALL = (
+    "ExecStartPre=pre",
+    "ExecStart=main",
+    "ExecStartPost=post",
+    "ExecReload=reload",
+    "ExecStop=stop",
+    "ExecStopPost=last",
+)
 
 
 def test_the_commands_run_in_order() -> None:
@@ -109,9 +115,10 @@ def test_a_clean_end_or_a_listed_status_is_not_restarted() -> None:
 
 
 @given(
-    st.sampled_from(["simple", "forking", "oneshot", "notify"]), st.sampled_from(["no", "always"]),
+    st.sampled_from(["simple", "forking", "oneshot", "notify"]),
+    st.sampled_from(["no", "always"]),
     st.lists(st.sampled_from([*Verb, *["act"] * 6, "fail", "crash", "lost", "timeout", "reload"])),
-)  # fmt: skip
+)
 def test_any_order_of_events(kind: str, restart: str, events: list[str]) -> None:
     life = Life(*ALL, f"Type={kind}", f"Restart={restart}")
     for event in events:

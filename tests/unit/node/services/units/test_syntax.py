@@ -18,12 +18,17 @@ from support.units import make_unit
 
 def test_commands() -> None:
     unit = make_unit(
-        "ExecStart=/gone", "ExecStart=", "Type=oneshot",
-        "ExecStart=-@/bin/a name \\", "# --old \\", """  --x="b c" 'd ; e' \\; \\x41 ; /bin/f""",
-    )  # fmt: skip
+        "ExecStart=/gone",
+        "ExecStart=",
+        "Type=oneshot",
+        "ExecStart=-@/bin/a name \\",
+        "# --old \\",
+        """  --x="b c" 'd ; e' \\; \\x41 ; /bin/f""",
+    )
     assert [(one.flags, *one.words) for one in unit.commands("ExecStart")] == [
-        ("-@", "/bin/a", "name", "--x=b c", "d ; e", ";", "A"), ("", "/bin/f"),
-    ]  # fmt: skip
+        ("-@", "/bin/a", "name", "--x=b c", "d ; e", ";", "A"),
+        ("", "/bin/f"),
+    ]
 
 
 def test_variables_and_specifiers() -> None:
@@ -38,8 +43,13 @@ def test_an_environment_file() -> None:
     text = """# A=no\nA = yes \nB="-a \\\n-b"\nC="say \\"hi\\" \\n"\n"""
     text += """D='$x\ny'\nE=a\\ b\nF=\nexport G=1\n"""
     assert parse_environment(text) == {
-        "A": "yes", "B": "-a -b", "C": 'say "hi" \\n', "D": "$x\ny", "E": "a b", "F": "",
-    }  # fmt: skip
+        "A": "yes",
+        "B": "-a -b",
+        "C": 'say "hi" \\n',
+        "D": "$x\ny",
+        "E": "a b",
+        "F": "",
+    }
 
 
 def test_time_spans() -> None:
@@ -51,9 +61,18 @@ def test_time_spans() -> None:
 
 @pytest.mark.parametrize(
     "line",
-    ["Type=forkin", "TimeoutSec=x", "LimitNOFILE=many", "KillSignal=BANG", "ProtectSystem=ja",
-     "ExecStop='", "ExecStart=/bin/second", "RootDirectory=/srv", "CapabilityBoundingSet=~CAP_X"],
-)  # fmt: skip
+    [
+        "Type=forkin",
+        "TimeoutSec=x",
+        "LimitNOFILE=many",
+        "KillSignal=BANG",
+        "ProtectSystem=ja",
+        "ExecStop='",
+        "ExecStart=/bin/second",
+        "RootDirectory=/srv",
+        "CapabilityBoundingSet=~CAP_X",
+    ],
+)
 def test_a_wrong_setting_refuses_the_unit(line: str) -> None:
     assert not find_fault(make_unit("ExecStart=/bin/true"))
     assert find_fault(make_unit("ExecStart=/bin/true", line))

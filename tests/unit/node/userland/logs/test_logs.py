@@ -40,8 +40,10 @@ def test_carries_node_and_view(tmp_path: Path) -> None:
     texts = [parse_line(text) for text in (tmp_path / "ssid.log").read_text().splitlines()]
     found = [(line.node, line.view, line.source, line.text) for line in texts if line]
     assert found == [
-        (5, 0, "ssid", "WARNING x: one"), (5, 7, "ssid", "WARNING x: two "), (5, 7, "ssid", "2b"),
-    ]  # fmt: skip
+        (5, 0, "ssid", "WARNING x: one"),
+        (5, 7, "ssid", "WARNING x: two "),
+        (5, 7, "ssid", "2b"),
+    ]
 
 
 def test_early_lines_are_handed_on_first_and_threads_do_not_matter(log: NodeLog) -> None:
@@ -163,17 +165,29 @@ def test_what_the_root_gets(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> 
     asyncio.run(run())
 
 
-@pytest.mark.parametrize(("text", "time_us", "said"), [
-    ("Nov 21 07:49:59.750 [42] node2 corosync notice  [MAIN  ] ready", SEEN_US - 250_000,
-     "notice  [MAIN  ] ready"),
-    ("Nov  1 07:50:00.000 [42] node2 corosync x", SEEN_US - 20 * 86400 * 10**6, "x"),
-    ("Dec 31 23:59:59.999 [42] node2 corosync x", SEEN_US, "x"),
-    ("Nov 31 07:49:59.750 [42] node2 corosync x", SEEN_US,
-     "Nov 31 07:49:59.750 [42] node2 corosync x"),
-    ("Foo 21 07:49:59.750 [42] node2 corosync x", SEEN_US,
-     "Foo 21 07:49:59.750 [42] node2 corosync x"),
-    ("", SEEN_US, ""),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("text", "time_us", "said"),
+    [
+        (
+            "Nov 21 07:49:59.750 [42] node2 corosync notice  [MAIN  ] ready",
+            SEEN_US - 250_000,
+            "notice  [MAIN  ] ready",
+        ),
+        ("Nov  1 07:50:00.000 [42] node2 corosync x", SEEN_US - 20 * 86400 * 10**6, "x"),
+        ("Dec 31 23:59:59.999 [42] node2 corosync x", SEEN_US, "x"),
+        (
+            "Nov 31 07:49:59.750 [42] node2 corosync x",
+            SEEN_US,
+            "Nov 31 07:49:59.750 [42] node2 corosync x",
+        ),
+        (
+            "Foo 21 07:49:59.750 [42] node2 corosync x",
+            SEEN_US,
+            "Foo 21 07:49:59.750 [42] node2 corosync x",
+        ),
+        ("", SEEN_US, ""),
+    ],
+)
 def test_times_of_corosync_lines(text: str, time_us: int, said: str) -> None:
     assert daemonlogs.read_line("corosync", text, SEEN_US) == (time_us, said)
 
