@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from bench.rows import count_rounds, report, say
 from bench.setting import place_of, running
-from ssi.host.cluster.client import ask
+from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.requests import Remove
 from ssi.testing import wait_until
 from support.clusters import Cluster

@@ -18,7 +18,7 @@ from bench.rows import report, say
 from bench.setting import NO_WINDOWS, place_of, running
 from bench.workshop import time_way
 from ssi.host.capacity import BOOTED_MIB, read_available_mib
-from ssi.host.cluster.client import ask
+from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.requests import Remove
 from ssi.host.uml.cpus import TURN_NS
 from ssi.host.uml.process import group_members

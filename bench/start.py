@@ -26,7 +26,7 @@ from bench.rows import count_rounds, report, say
 from bench.setting import NO_WINDOWS, find_images, place_of, running
 from ssi.common import wire
 from ssi.host.build.cpio import make_file, write_archive
-from ssi.host.cluster.client import connect
+from ssi.host.cluster.client.asking import connect
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.disk import copy_disk, make_blank
 from ssi.host.uml.activity import read_activity

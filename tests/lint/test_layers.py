@@ -58,6 +58,14 @@ NODE_LAYERS = (
 )
 """The layers of ssi.node, from the bottom: each imports only from itself and those before it."""
 
+CLUSTER_PARTS = {
+    "disks": {"disks"},
+    "client": {"client", "disks"},
+    "supervisor": {"supervisor", "disks"},
+    "guard": {"supervisor", "disks"},
+}
+"""What each part of ssi.host.cluster may import. Its other modules are shared, and import none."""
+
 FORBIDDEN_MODULES = {"pickle", "marshal", "shelve"}
 FORBIDDEN_CALLS = {"eval", "exec", "os.system", "os.popen"}
 
@@ -68,6 +76,10 @@ def list_modules() -> list[Path]:
 
 def layer_of(path: Path) -> str:
     return path.relative_to(SOURCE).parts[0].removesuffix(".py")
+
+
+def name_of(path: Path) -> str:
+    return ".".join(path.relative_to(SOURCE.parent).with_suffix("").parts)
 
 
 def imported(tree: ast.AST) -> Iterator[str]:
@@ -96,6 +108,17 @@ def rises(tree: ast.AST, layer: str) -> list[str]:
     return [
         ".".join(part) for part in parts if part[:2] == ["ssi", "node"] and above & {*part[2:3]}
     ]
+
+
+def crossings(tree: ast.AST, module: str) -> set[str]:
+    """Return the parts of ssi.host.cluster that `module` imports and may not."""
+    prefix = "ssi.host.cluster."
+    if module.startswith(prefix):
+        allowed = CLUSTER_PARTS.get(module.split(".")[3], set())
+    else:
+        allowed = CLUSTER_PARTS["client"]
+    used = {name.split(".")[3] for name in imported(tree) if name.startswith(prefix)}
+    return (used & CLUSTER_PARTS.keys()) - allowed
 
 
 def list_ancestors(name: str) -> list[str]:
@@ -138,6 +161,7 @@ def test_module_keeps_the_rules(path: Path) -> None:
     assert not strays(tree, layer), f"{layer} may not import these"
     if layer == "node" and path != SOURCE / "node/__init__.py":
         assert not rises(tree, path.relative_to(SOURCE).parts[1].removesuffix(".py"))
+    assert not crossings(tree, name_of(path))
     assert not misdeeds(tree)
     assert ast.get_docstring(tree), "a module says in one line what it is for"
 
@@ -166,13 +190,22 @@ def test_an_import_from_a_higher_layer_is_seen() -> None:
     assert not rises(ast.parse("from ssi.node.process.bodies import Body"), "objects")
 
 
+@pytest.mark.parametrize(
+    ("module", "part"),
+    [
+        ("ssi.host.cluster.spec", "disks"),
+        ("ssi.host.cluster.disks.kept", "client"),
+        ("ssi.host.cluster.client.launch", "supervisor"),
+        ("ssi.host.cluster.supervisor.control", "client"),
+        ("ssi.cli.ls", "supervisor"),
+    ],
+)
+def test_a_crossing_between_the_parts_of_a_cluster_is_seen(module: str, part: str) -> None:
+    assert crossings(ast.parse(f"from ssi.host.cluster import {part}"), module) == {part}
+
+
 def test_no_package_is_part_of_a_circle() -> None:
-    imports = {
-        ".".join(path.relative_to(SOURCE.parent).with_suffix("").parts): [
-            *imported(ast.parse(path.read_text()))
-        ]
-        for path in list_modules()
-    }
+    imports = {name_of(path): [*imported(ast.parse(path.read_text()))] for path in list_modules()}
     assert not find_circle(imports)
 
 

@@ -9,9 +9,9 @@ import pytest
 
 from ssi.common.events import Event
 from ssi.host.build.artifacts import BuildStatus
-from ssi.host.cluster.leftovers import Removed
+from ssi.host.cluster.client.leftovers import Removed
+from ssi.host.cluster.client.processes import Process
 from ssi.host.cluster.losses import Loss
-from ssi.host.cluster.processes import Process
 from ssi.host.doctor import Check
 from ssi.host.net.faults import LinkFault
 from ssi.node.process.rows import Row

@@ -9,7 +9,7 @@ import os
 from ssi.cli import windows
 from ssi.cli.output import add_json, print_json
 from ssi.cli.request import show_phase, split_cluster
-from ssi.host.cluster import client
+from ssi.host.cluster.client import asking
 from ssi.host.cluster.requests import Add, AddOn
 from ssi.host.cluster.spec import choose_running
 from ssi.host.far.placement import parse_host
@@ -38,7 +38,7 @@ def run(args: argparse.Namespace) -> int:
     place = choose_running(cluster)
     ssh_agent = os.environ.get("SSH_AUTH_SOCK")
     request = AddOn(nodes, ssh_agent, args.host) if args.host else Add(nodes, ssh_agent)
-    answer = client.ask(place, request, show_phase)
+    answer = asking.ask(place, request, show_phase)
     if args.json:
         print_json({"id": place.id, "nodes": answer["nodes"]})
     windows.open_windows(place.id, answer["nodes"], args.console)

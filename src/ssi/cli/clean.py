@@ -10,7 +10,7 @@ import argparse
 import itertools
 
 from ssi.cli.output import add_json, print_json, print_line
-from ssi.host.cluster.leftovers import forget_kept, remove_leftovers
+from ssi.host.cluster.client.leftovers import forget_kept, remove_leftovers
 from ssi.host.cluster.spec import parse_cluster
 
 ALL = "all"

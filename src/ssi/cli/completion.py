@@ -13,7 +13,7 @@ import shtab
 
 from ssi.cli.output import print_line
 from ssi.common.errors import SsiError
-from ssi.host.cluster.client import ask
+from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import list_kept, list_running
 

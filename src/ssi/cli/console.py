@@ -14,7 +14,7 @@ from ssi.cli.output import talk
 from ssi.cli.request import cluster_option, list_nodes, require_node
 from ssi.common.errors import NodeLost
 from ssi.common.nodes import parse_node
-from ssi.host.cluster.attach import End, attach_console
+from ssi.host.cluster.client.attach import End, attach_console
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 
 REBOOT_S = 180.0

@@ -18,7 +18,7 @@ import re
 from ssi.cli.request import cluster_option
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
-from ssi.host.cluster.copying import copy_in, copy_out
+from ssi.host.cluster.client.copying import copy_in, copy_out
 from ssi.host.cluster.spec import choose_kept, choose_running
 
 

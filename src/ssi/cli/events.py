@@ -15,7 +15,7 @@ from ssi.cli.output import finish_output, print_line, talk
 from ssi.cli.request import cluster_option
 from ssi.common.errors import TimedOut
 from ssi.common.events import Event
-from ssi.host.cluster.access import HostAccess
+from ssi.host.cluster.client.access import HostAccess
 from ssi.host.cluster.spec import choose_running
 from ssi.monitor.picture import Contact, Picture
 

@@ -24,7 +24,7 @@ import sys
 from ssi.cli.request import ALL, cluster_option, list_nodes, read_nodes
 from ssi.common.errors import NodeLost, UsageError
 from ssi.common.nodes import fold_nodes
-from ssi.host.cluster.remote import Manner, run_command
+from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.spec import choose_running
 
 NOT_FOUND = 127

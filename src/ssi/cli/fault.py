@@ -20,7 +20,7 @@ import argparse
 
 from ssi.cli import net
 from ssi.cli.output import print_json, print_line
-from ssi.host.cluster.client import ask
+from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.faults import Injected
 from ssi.host.cluster.requests import Fault
 from ssi.host.cluster.spec import choose_running

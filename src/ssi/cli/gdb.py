@@ -17,8 +17,8 @@ from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.nodes import parse_node
 from ssi.host.build.kernel import add_types, fetch_sources, lacks_types
-from ssi.host.cluster.client import ask
-from ssi.host.cluster.direct import connect
+from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.client.direct import connect
 from ssi.host.cluster.requests import Status, Steer
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.far.placement import MAIN

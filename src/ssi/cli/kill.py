@@ -12,8 +12,8 @@ import re
 from ssi.cli.request import cluster_option
 from ssi.common.errors import UsageError
 from ssi.common.signals import parse_signal
-from ssi.host.cluster.processes import list_ready
-from ssi.host.cluster.remote import Manner, run_command
+from ssi.host.cluster.client.processes import list_ready
+from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.spec import choose_running
 
 FIRST_PID = 32768

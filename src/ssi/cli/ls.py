@@ -12,8 +12,8 @@ from ssi.cli.settings import render_settings
 from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.nodes import fold_nodes
-from ssi.host.cluster.client import ask
-from ssi.host.cluster.kept import measure_disks
+from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.disks.kept import measure_disks
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running

@@ -11,8 +11,8 @@ import argparse
 from ssi.cli.kill import parse_pid
 from ssi.cli.request import cluster_option
 from ssi.common.nodes import parse_node
-from ssi.host.cluster.processes import list_ready
-from ssi.host.cluster.remote import Manner, run_command
+from ssi.host.cluster.client.processes import list_ready
+from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.spec import choose_running
 
 OWN = "the process stays there; `ssi ps` shows the processes that can move"

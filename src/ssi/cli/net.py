@@ -18,7 +18,7 @@ import argparse
 from ssi.cli.output import add_json, print_json, print_line, talk
 from ssi.cli.request import cluster_option, list_nodes
 from ssi.common.nodes import fold_nodes
-from ssi.host.cluster import client
+from ssi.host.cluster.client import asking
 from ssi.host.cluster.requests import Net
 from ssi.host.cluster.spec import choose_running
 from ssi.host.net.faults import Faults, parse_faults, render_faults
@@ -56,10 +56,10 @@ def run(args: argparse.Namespace) -> int:
         # Parse before the first request, so that a usage error needs no running cluster.
         parse_faults(words, Faults())
     place = choose_running(args.cluster)
-    answer = client.ask(place, Net())
+    answer = asking.ask(place, Net())
     if words != ["show"]:
         faults = parse_faults(words, Faults.from_json(answer.get("faults")))
-        answer = client.ask(place, Net(faults.to_json()))
+        answer = asking.ask(place, Net(faults.to_json()))
         named = {node for group in faults.groups for node in group}
         if absent := named - list_nodes(place):
             talk(f"node {fold_nodes(absent)} is not up: the partition applies once it starts")

@@ -7,7 +7,7 @@ import argparse
 
 from ssi.cli.output import print_line
 from ssi.cli.request import cluster_option
-from ssi.host.cluster.client import ask
+from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.requests import Pause
 from ssi.host.cluster.spec import choose_running, parse_cluster
 

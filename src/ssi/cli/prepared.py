@@ -17,7 +17,7 @@ from ssi.host.build.digest import digest_text
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import explain_disk, locked
 from ssi.host.build.root import describe_origin
-from ssi.host.cluster.launch import StartRequest, describe_image
+from ssi.host.cluster.client.launch import StartRequest, describe_image
 from ssi.host.config import ROOT_MIB
 from ssi.host.disk import copy_disk, is_root_image
 from ssi.host.paths import cache_dir

@@ -14,7 +14,7 @@ from ssi.cli.output import add_json, print_json, talk
 from ssi.cli.table import print_table
 from ssi.common.errors import NodeLost
 from ssi.common.textfile import make_printable
-from ssi.host.cluster.processes import Process, list_processes
+from ssi.host.cluster.client.processes import Process, list_processes
 from ssi.host.cluster.spec import choose_running, parse_cluster
 
 HEADINGS = ("PID", "PPID", "NODE", "USER", "STAT", "TIME", "COMMAND")

@@ -18,7 +18,7 @@ from ssi.cli.ls import describe_target
 from ssi.cli.output import add_json, print_json, print_line
 from ssi.cli.request import cluster_option
 from ssi.common.errors import UsageError
-from ssi.host.cluster.client import ask
+from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.requests import Publish, Status
 from ssi.host.cluster.spec import choose_running, parse_cluster
 from ssi.host.net.published import Published

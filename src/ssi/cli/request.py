@@ -11,7 +11,7 @@ from ssi.cli.output import talk
 from ssi.common.errors import NodeLost, UsageError
 from ssi.common.nodes import MAX_NODE, parse_node, parse_nodes
 from ssi.common.wire import Message, get_int, get_objects
-from ssi.host.cluster import client
+from ssi.host.cluster.client import asking
 from ssi.host.cluster.spec import ClusterPlace, choose_running, parse_cluster
 
 ALL = "all"
@@ -32,7 +32,7 @@ def list_nodes(place: ClusterPlace) -> set[int]:
     """Return the nodes of a cluster that run."""
     from ssi.host.cluster.requests import Status  # noqa: PLC0415 - `ssi exec` rarely needs it
 
-    answer = client.ask(place, Status())
+    answer = asking.ask(place, Status())
     return {get_int(node, "node", 1, MAX_NODE) for node in get_objects(answer, "nodes")}
 
 

@@ -7,8 +7,8 @@ import argparse
 
 from ssi.cli.output import add_json, print_json
 from ssi.cli.request import split_cluster
+from ssi.host.cluster.client.stopping import crash_nodes
 from ssi.host.cluster.spec import choose_running
-from ssi.host.cluster.stopping import crash_nodes
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -14,8 +14,8 @@ from ssi.cli.output import print_line, talk
 from ssi.cli.request import cluster_option
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.sizes import parse_mib
-from ssi.host.cluster.fsck import Finding
-from ssi.host.cluster.maintenance import check_root, grow_root
+from ssi.host.cluster.disks.fsck import Finding
+from ssi.host.cluster.disks.maintenance import check_root, grow_root
 from ssi.host.cluster.spec import choose_kept
 
 

@@ -19,11 +19,11 @@ from ssi.cli.request import cluster_option, show_phase
 from ssi.cli.table import print_table
 from ssi.common.errors import UsageError
 from ssi.common.wire import Message
-from ssi.host.cluster import snapshots
-from ssi.host.cluster.client import ask
+from ssi.host.cluster.client import snapshots
+from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.liveness import listens
 from ssi.host.cluster.requests import AddOn, Publish, Status
 from ssi.host.cluster.spec import ClusterPlace, choose_kept
-from ssi.host.cluster.stopping import listens
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

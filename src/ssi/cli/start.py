@@ -30,8 +30,8 @@ from ssi.host.build.options import BuildOptions
 from ssi.host.build.plan import ensure, explain_stale
 from ssi.host.build.root import describe_origin
 from ssi.host.build.virtiofsd import VIRTIOFSD
-from ssi.host.cluster.launch import StartRequest, check_images, start_cluster
-from ssi.host.cluster.remote import Manner, run_command
+from ssi.host.cluster.client.launch import StartRequest, check_images, start_cluster
+from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.spec import FIRST_ID, ClusterPlace, ClusterSpec, parse_cluster
 from ssi.host.config import Config, parse_data, parse_setting, read_config
 from ssi.host.far.placement import parse_hosts, place_nodes

@@ -19,12 +19,12 @@ from ssi.cli.output import add_json, print_json, print_line, talk
 from ssi.cli.request import list_nodes, require_node, split_cluster, take_cluster
 from ssi.common.errors import NodeLost, SsiError, TimedOut, UsageError
 from ssi.common.nodes import fold_nodes
-from ssi.host.cluster.client import ask
-from ssi.host.cluster.processes import list_ready
-from ssi.host.cluster.remote import Manner, run_command
+from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.client.processes import list_ready
+from ssi.host.cluster.client.remote import Manner, run_command
+from ssi.host.cluster.client.stopping import stop_cluster
 from ssi.host.cluster.requests import Remove, Status
 from ssi.host.cluster.spec import ClusterPlace, choose_running
-from ssi.host.cluster.stopping import stop_cluster
 from ssi.host.far.placement import MAIN
 from ssi.host.syscalls import memfd_create
 

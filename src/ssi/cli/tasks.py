@@ -9,7 +9,7 @@ from ssi.cli.output import print_line
 from ssi.cli.request import cluster_option
 from ssi.common.nodes import parse_node
 from ssi.common.textfile import make_printable
-from ssi.host.cluster.client import ask
+from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.requests import Tasks
 from ssi.host.cluster.spec import choose_running
 

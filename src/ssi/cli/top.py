@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 
 from ssi.cli.request import cluster_option
-from ssi.host.cluster.access import HostAccess
+from ssi.host.cluster.client.access import HostAccess
 from ssi.host.cluster.spec import choose_running
 
 

@@ -22,7 +22,7 @@ from ssi.cli.request import cluster_option
 from ssi.common.addresses import is_ipv6
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import read_text, split_lines
-from ssi.host.cluster.access import HostAccess
+from ssi.host.cluster.client.access import HostAccess
 from ssi.host.cluster.spec import choose_running
 from ssi.web.door import Door
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 MAX_LINE = 64 * 1024
 """Bytes after which an unterminated line counts as complete."""
+TAIL_LINES = 6
 
 
 def older(path: Path) -> Path:
@@ -25,6 +26,15 @@ def append(path: Path, text: str, limit: int) -> None:
             path.replace(older(path))
     with path.open("ab", 0) as file:
         file.write(data)
+
+
+def read_tail(path: Path) -> str:
+    """Return the last lines of the log at `path`, on one line."""
+    try:
+        lines = path.read_text(errors="replace").replace("\r", "").splitlines()
+    except OSError:
+        return ""
+    return "; ".join(line.strip() for line in lines[-TAIL_LINES:] if line.strip())
 
 
 class Tail:

@@ -14,7 +14,7 @@ from typing import Any, ClassVar, Self
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.logline import now_us, render_time
 from ssi.common.wire import Message
-from ssi.host.cluster.direct import talking
+from ssi.host.cluster.client.direct import talking
 from ssi.host.cluster.requests import Discard, Disown, Fault, Remove, Request, Status
 from ssi.host.disk import try_lock
 from ssi.host.paths import cache_dir, state_dir

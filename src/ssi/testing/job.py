@@ -16,8 +16,8 @@ from pathlib import Path
 from ssi.common import packets, wire
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.packets import Kind, Packet, Used
-from ssi.host.cluster.direct import connect
-from ssi.host.cluster.remote import Answers
+from ssi.host.cluster.client.direct import connect
+from ssi.host.cluster.client.remote import Answers
 from ssi.host.cluster.requests import Exec
 from ssi.testing.waiting import WAIT_S
 

@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 
 from ssi.common.wire import Message
-from ssi.host.cluster.access import HostAccess
+from ssi.host.cluster.client.access import HostAccess
 from ssi.host.cluster.history import History
 from ssi.web.channel import Channel, race
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from ssi.common import wire
 from ssi.common.wire import Message
-from ssi.host.cluster.access import HostAccess
+from ssi.host.cluster.client.access import HostAccess
 from ssi.monitor.listing import (
     Choice,
     ProcessRow,

@@ -18,7 +18,7 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 from ssi.common import wire
 from ssi.common.errors import Denied, ProtocolError, SsiError
 from ssi.common.wire import Message
-from ssi.host.cluster.access import HostAccess
+from ssi.host.cluster.client.access import HostAccess
 from ssi.monitor.actions import Action, perform
 from ssi.web.channel import Channel
 from ssi.web.door import Door

@@ -11,10 +11,10 @@ from ssi.common.errors import NodeLost
 from ssi.common.hostmessages import ConsoleSize
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message
-from ssi.host.cluster.access import HostAccess
-from ssi.host.cluster.client import connect
+from ssi.host.cluster.client.access import HostAccess
+from ssi.host.cluster.client.asking import connect
+from ssi.host.cluster.client.running import running
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
-from ssi.host.cluster.running import running
 from ssi.web.channel import Channel, race
 
 SHELL = (*tools.SHELL, "-i")

@@ -17,7 +17,7 @@ import pytest
 
 from ssi.common import filecopy
 from ssi.common.filecopy import TIMES, Copy, CopyError
-from ssi.host.cluster import copying
+from ssi.host.cluster.client import copying
 
 NAMES = [
     "plain",

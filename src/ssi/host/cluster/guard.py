@@ -8,6 +8,8 @@ ROOT_FD has the lock of the root, which each node's kernel inherits.
 
 The guard does nothing but wait for the supervisor and then end all that is left of the cluster, so
 that even a supervisor that was killed leaves nothing behind.
+
+This module keeps its name: `ssi clean` finds the guards of all versions by it.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ import shutil
 import signal
 import sys
 
-from ssi.host.cluster.halves import merge_halves
+from ssi.host.cluster.disks.halves import merge_halves
 from ssi.host.cluster.spec import ABANDONED, ClusterPlace, remove_runtime
 from ssi.host.uml.process import become_subreaper, end_descendants
 
@@ -34,7 +36,8 @@ def main() -> int:
     pid = os.fork()
     if pid == 0:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
-        from ssi.host.cluster import main as supervisor  # noqa: PLC0415 - only the child loads asyncio
+        # Only the child loads asyncio.
+        from ssi.host.cluster.supervisor import main as supervisor  # noqa: PLC0415
 
         os._exit(supervisor.main(place, ready, root))
     os.close(ready)

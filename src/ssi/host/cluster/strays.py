@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.host.cluster.liveness import is_alive
 from ssi.host.cluster.spec import ClusterPlace, list_running
-from ssi.host.cluster.stopping import is_alive
 from ssi.host.uml.process import group_members, list_processes, read_proc, send_kill
 
 ENDS_WITHIN_S = 10.0

@@ -1,0 +1,280 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Starting a cluster: check the request, copy the root, run the supervisor."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.common.logfile import older, read_tail
+from ssi.common.wire import Value
+from ssi.host.build.installer import Installation, has_software, install
+from ssi.host.capacity import check_room
+from ssi.host.cluster.client.asking import OnEvent, ask
+from ssi.host.cluster.client.stopping import END_S
+from ssi.host.cluster.disks.halves import split_root
+from ssi.host.cluster.disks.kept import claim_root, locked, settle_disks
+from ssi.host.cluster.key import make_key
+from ssi.host.cluster.liveness import listens, wait_unlocked
+from ssi.host.cluster.requests import Start
+from ssi.host.cluster.spec import (
+    FIRST_ID,
+    LAST_ID,
+    NEW,
+    ClusterPlace,
+    ClusterSpec,
+    make_runtime,
+    remove_runtime,
+)
+from ssi.host.cluster.strays import end_strays
+from ssi.host.disk import GFS2_MAGIC, GFS2_SUPERBLOCK, PRIVATE, copy_disk, explain_full_disk
+from ssi.host.paths import TOP, failed_boot_dir, state_dir
+
+
+class StartRequest(Value):
+    """The options of `ssi start`."""
+
+    nodes: tuple[int, ...]
+    spec: ClusterSpec
+    """The start fills in `root_source` and `software`."""
+    root: Path
+    fresh: bool = False
+    software: Path | None = None
+    """The tar with our own files in a root; None if the ramdisk does not match that tar."""
+    hosts: Mapping[int, str] = dataclasses.field(default_factory=dict)
+    """The hosts of the far nodes."""
+    prepared: Path | None = None
+    """A copy of `root` with a project's packages, from which a new root is copied instead."""
+
+
+def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0) -> None:
+    try:
+        with path.open("rb") as file:
+            file.seek(at)
+            start = file.read(8)
+    except OSError as error:
+        raise SsiError(
+            f"{what} {path}: {error.strerror}", hint="make the images with `ssi build all`"
+        ) from error
+    if not start.startswith(magics):
+        more = ", or a root of an archive with `ssi build root --from`" * (GFS2_MAGIC in magics)
+        raise SsiError(
+            f"{path} is not a {what}", hint=f"make the images with `ssi build all`{more}"
+        )
+
+
+def check_images(request: StartRequest) -> None:
+    """Raise SsiError unless kernel, ramdisk and root have the right formats."""
+    _check_file(request.spec.kernel, "kernel", (b"\x7fELF",))
+    if not os.access(request.spec.kernel, os.X_OK):
+        raise SsiError(
+            f"kernel {request.spec.kernel} may not be executed", hint="chmod +x the file"
+        )
+    _check_file(request.spec.ramdisk, "ramdisk", (b"\x28\xb5\x2f\xfd", b"\x1f\x8b", b"070701"))
+    _check_file(request.root, "root image", (GFS2_MAGIC,), at=GFS2_SUPERBLOCK)
+
+
+def _reserve_cluster() -> ClusterPlace:
+    """Take the lowest cluster number that is neither running nor kept."""
+    for place in map(ClusterPlace, range(FIRST_ID, LAST_ID + 1)):
+        if not place.runtime.exists():
+            with contextlib.suppress(FileExistsError):  # another start may be quicker
+                place.state.mkdir()
+                return place
+    raise SsiError("all cluster numbers are taken", hint="`ssi clean` frees some")
+
+
+def describe_image(image: Path) -> str:
+    """Return a text that changes with an image."""
+    status = image.stat()
+    return f"{image.resolve()} {status.st_size} {status.st_mtime_ns}"
+
+
+def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool) -> tuple[str, str]:
+    """Give the cluster its own copy of the root, or keep the existing copy.
+
+    Return descriptions of the root's source image and of the tar that supplied our own files.
+    """
+    if request.fresh or not (place.root.exists() and place.spec.exists()):
+        copy_disk(request.prepared or request.root, place.root)
+        for disk in place.state.glob("data_*.img"):
+            disk.unlink()
+        return describe_image(request.root), _find_software(place.root, request.software)
+    kept = ClusterSpec.from_json(place.spec.read_text())
+    if explicit and kept.root_source != describe_image(request.root):
+        source = kept.root_source.rsplit(" ", 2)[0]
+        raise SsiError(
+            f"cluster {place.id} has a root of its own, copied from {source}",
+            hint="copy the given image with `--fresh` (the kept root's data is lost), "
+            "or start another cluster with `--new`",
+        )
+    _check_file(place.root, "root image", (GFS2_MAGIC,), at=GFS2_SUPERBLOCK)
+    return kept.root_source, kept.software
+
+
+def _find_software(root: Path, software: Path | None) -> str:
+    """Describe the tar that supplied our own files in a new root."""
+    return describe_image(software) if software and has_software(root, software) else ""
+
+
+def _renew_software(place: ClusterPlace, spec: ClusterSpec, software: Path) -> None:
+    """Renew our own files in the root: the ssids of this version talk to programs among them."""
+    installation = Installation(spec.kernel, spec.ramdisk, place.root, software)
+    # The next start repeats an interrupted renewal, because the spec is written later.
+    install(installation, place.logs / "renewal.log", lambda _: None)
+
+
+def _write_spec(place: ClusterPlace, request: StartRequest, source: str, software: str) -> None:
+    spec = dataclasses.replace(
+        request.spec,
+        kernel=request.spec.kernel.resolve(),
+        ramdisk=request.spec.ramdisk.resolve(),
+        id=place.id,
+        root_source=source,
+        software=describe_image(request.software) if request.software else software,
+    )
+    partial = place.spec.with_suffix(".partial")
+    with explain_full_disk(place.spec):
+        partial.write_text(spec.to_json())
+        partial.rename(place.spec)
+
+
+def _run_supervisor(place: ClusterPlace, lock: int, root: int) -> subprocess.Popen[bytes]:
+    """Start the cluster's guard; return the process when the control socket exists."""
+    read_end, write_end = os.pipe()
+    if place.supervisor_log.exists():
+        place.supervisor_log.replace(older(place.supervisor_log))
+    with os.fdopen(read_end, "rb") as ready, place.supervisor_log.open("ab") as log:
+        try:
+            process = subprocess.Popen(
+                [
+                    sys.executable,
+                    "-P",
+                    "-m",
+                    "ssi.host.cluster.guard",
+                    str(place.id),
+                    str(lock),
+                    str(write_end),
+                    str(root),
+                ],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                pass_fds=(lock, write_end, root),
+                start_new_session=True,
+                cwd="/",
+                env={**os.environ, "PYTHONPATH": str(TOP / "src")},
+            )
+        finally:
+            os.close(write_end)
+        try:
+            started = ready.read(1)
+        except BaseException:  # after Ctrl-C the supervisor would wait for a request
+            process.terminate()
+            raise
+        if not started:
+            last_lines = read_tail(place.supervisor_log)
+            raise SsiError(
+                f"the supervisor did not start: {last_lines}", hint=str(place.supervisor_log)
+            )
+    return process
+
+
+@contextlib.contextmanager
+def _saving_logs(place: ClusterPlace) -> Iterator[None]:
+    """Save the logs of the last boot that failed; its cluster may be gone with its directory."""
+    try:
+        yield
+    except SsiError as error:
+        kept = failed_boot_dir()
+        shutil.rmtree(kept, ignore_errors=True)
+        with contextlib.suppress(OSError):  # a full disk must not hide the original error
+            shutil.copytree(place.logs, kept)
+            if not error.hint or str(place.logs) in error.hint:
+                error.hint = f"the cluster's logs are kept in {kept}"
+        raise
+
+
+@contextlib.contextmanager
+def _uninterrupted() -> Iterator[None]:
+    """Defer Ctrl-C until the block ends."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+def _make_directory(number: int) -> ClusterPlace:
+    try:
+        state_dir().mkdir(parents=True, exist_ok=True)
+        place = _reserve_cluster() if number == NEW else ClusterPlace(number)
+        place.logs.mkdir(parents=True, exist_ok=True, mode=0o700)
+    except OSError as error:
+        raise SsiError(
+            f"{error.filename} cannot be made: {error.strerror}",
+            hint="point XDG_STATE_HOME to a directory of yours",
+        ) from error
+    return place
+
+
+def start_cluster(
+    request: StartRequest, on_event: OnEvent, *, explicit_root: bool
+) -> tuple[ClusterPlace, list[int], list[str]]:
+    """Start a cluster; return the nodes that have come up, and notes on missing features.
+
+    A failure leaves nothing new behind.
+    """
+    check_images(request)
+    check_room(len(request.nodes) - len(request.hosts))
+    notes = []
+    with contextlib.ExitStack() as undo, contextlib.ExitStack() as held:
+        with _uninterrupted():
+            place = _make_directory(request.spec.id)
+            lock = held.enter_context(locked(place))
+            if not place.spec.exists():
+                undo.callback(shutil.rmtree, place.state, ignore_errors=True)
+        if listens(place):
+            raise SsiError(
+                f"cluster {place.id} is running, although its directory {place.state} was removed",
+                hint=f"ssi stop {place.id}",
+            )
+        # The kernels of leftover nodes would write to the same root.
+        if ended := len(list(end_strays(place))):
+            notes.append(f"ended the nodes that a killed supervisor had left: {ended}")
+        settle_disks(place)
+        source, software = _prepare_root(place, request, explicit=explicit_root)
+        root = claim_root(place)
+        held.callback(os.close, root)
+        os.fchmod(root, PRIVATE)
+        if request.software and software != describe_image(request.software):
+            _renew_software(place, request.spec, request.software)
+            notes.append("ssi's own programs in the root were of another version, and are renewed")
+        _write_spec(place, request, source, software)
+        sizes = {disk.stat().st_size >> 20 for disk in place.state.glob("data_*.img")}
+        if request.spec.data_mib and (kept := sizes - {request.spec.data_mib}):
+            notes.append(f"the kept data disks stay at {min(kept)}M")
+        if request.spec.disks > 1:
+            split_root(place)
+        with explain_full_disk(place.key):
+            make_key(place)
+        undo.callback(remove_runtime, place)
+        make_runtime(place)
+        # This callback runs after this process has released the lock. The supervisor then still
+        # holds the lock, ends when this client disconnects, and needs its directories until then.
+        undo.callback(wait_unlocked, place, END_S)
+        supervisor = _run_supervisor(place, lock, root)
+        # The supervisor may not have received the request yet.
+        undo.callback(supervisor.terminate)
+        with _saving_logs(place):
+            answer = ask(place, Start(list(request.nodes), request.hosts), on_event)
+        undo.pop_all()
+    return place, answer["nodes"], [*notes, *map(str, answer["notes"])]

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Removing the leftovers of clusters that no longer run.
+
+A supervisor cleans up after its nodes, and a guard after its supervisor. This module cleans up
+when both were killed, or the whole machine crashed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import time
+from collections.abc import Iterator
+
+from ssi.common.errors import SsiError
+from ssi.common.wire import Value
+from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.disks.kept import locked
+from ssi.host.cluster.liveness import holds_lock, is_alive, wait_unlocked
+from ssi.host.cluster.requests import Status
+from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running, remove_runtime
+from ssi.host.cluster.strays import ENDS_WITHIN_S, end_strays, find_holders
+
+ANSWERS_WITHIN_S = 5.0
+
+GUARD = "ssi.host.cluster.guard"
+
+
+class Removed(Value):
+    """A leftover that was removed."""
+
+    cluster: int
+    what: str
+
+
+def remove_leftovers(*, force: bool = False) -> Iterator[Removed]:
+    """Remove and yield the leftovers of dead clusters; `force` first kills hung supervisors."""
+    if force:
+        for place in list_running():
+            yield from _end_hung(place)
+    # Nodes may be left without a run-time directory.
+    for place in sorted({*list_running(), *list_kept()}):
+        if not is_alive(place):
+            with _claimed(place):
+                yield from _remove_runtime(place)
+                yield from _remove_unfinished(place)
+
+
+def forget_kept(cluster: int | None) -> Iterator[Removed]:
+    """Remove the kept roots, swaps and logs of one stopped cluster, of all for None."""
+    places = list_kept()
+    if cluster is not None:
+        places = [place for place in places if place.id == cluster]
+        if not places:
+            raise SsiError(f"cluster {cluster} has kept nothing", hint="see `ssi ls --all`")
+        if is_alive(places[0]):
+            raise SsiError(f"cluster {cluster} is running", hint=f"ssi stop {cluster}")
+    for place in places:
+        if not is_alive(place):
+            with _claimed(place):
+                yield from _remove_runtime(place)
+                shutil.rmtree(place.state)
+            yield Removed(place.id, f"its root, swap and logs in {place.state}")
+
+
+def _claimed(place: ClusterPlace) -> contextlib.AbstractContextManager[object]:
+    """Hold the cluster's lock, if the state directory exists, to keep `ssi start` out."""
+    return locked(place) if place.state.is_dir() else contextlib.nullcontext()
+
+
+def _remove_runtime(place: ClusterPlace) -> Iterator[Removed]:
+    for group in end_strays(place):
+        yield Removed(place.id, f"process group {group} of a node")
+    directory = place.runtime
+    if directory.exists():
+        remove_runtime(place)
+        yield Removed(place.id, f"run-time directory {directory}")
+
+
+def _remove_unfinished(place: ClusterPlace) -> Iterator[Removed]:
+    for partial in sorted(place.state.glob("*.partial")):
+        partial.unlink()
+        yield Removed(place.id, f"unfinished file {partial}")
+    if place.state.is_dir() and not place.root.exists() and not place.snapshots.exists():
+        shutil.rmtree(place.state)
+        yield Removed(place.id, f"directory {place.state} of a start that did not get far")
+
+
+# -- supervisors that hang ---------------------------------------------------------------------
+
+
+def _end_hung(place: ClusterPlace) -> Iterator[Removed]:
+    if not holds_lock(place) or _answers(place):
+        return
+    # The youngest first: the supervisor is its guard's child, and a guard then does the rest.
+    for pid in sorted(find_holders(place.lock, f"{GUARD}\0{place.id}\0"), reverse=True):
+        if not holds_lock(place):
+            break
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+        wait_unlocked(place, ENDS_WITHIN_S)
+        yield Removed(place.id, f"supervisor process {pid}, which did not answer")
+
+
+def _answers(place: ClusterPlace) -> bool:
+    deadline = time.monotonic() + ANSWERS_WITHIN_S
+    while holds_lock(place):
+        try:
+            ask(place, Status(), timeout_s=max(0.1, deadline - time.monotonic()))
+        except SsiError:
+            if time.monotonic() > deadline:
+                return False
+            time.sleep(0.1)  # a starting or ending supervisor has no socket to wait on
+        else:
+            return True
+    return True

@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Snapshots: named copies of all disks of a cluster, as they were at one moment."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import re
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssi.common.errors import Busy, SsiError, UsageError
+from ssi.common.wire import Value
+from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.client.direct import talking
+from ssi.host.cluster.client.remote import Manner, run_command
+from ssi.host.cluster.client.stopping import crash_nodes
+from ssi.host.cluster.disks.kept import INCOMING, list_disks, measure_disks, settle_disks, stopped
+from ssi.host.cluster.liveness import listens
+from ssi.host.cluster.requests import Pause, Status, Steer
+from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+from ssi.host.disk import copy_disk, explain_full_disk, sync_paths, try_lock
+from ssi.host.syscalls import exchange
+
+SYNC_S = 120
+
+
+class Snapshot(Value):
+    """A snapshot, as `ssi snapshot ls` lists it."""
+
+    name: str
+    time: float
+    size: int
+
+
+def locate(place: ClusterPlace, name: str) -> Path:
+    """Return the directory that a snapshot has or would have; raises UsageError."""
+    if not re.fullmatch(r"\w[\w.+:-]{0,59}", name):
+        raise UsageError(f"{name!r} is no name of a snapshot", hint="such as before-upgrade")
+    return place.snapshots / name
+
+
+def find(place: ClusterPlace, name: str) -> Path:
+    """Return the directory of a snapshot, or raise SsiError."""
+    directory = locate(place, name)
+    if not all((directory / file.name).exists() for file in (place.root, place.spec)):
+        raise SsiError(f"cluster {place.id} has no snapshot {name!r}", hint="see `ssi snapshot ls`")
+    return directory
+
+
+def list_snapshots(place: ClusterPlace) -> list[Snapshot]:
+    """Return a cluster's snapshots, the oldest first."""
+    found = (
+        Snapshot(spec.parent.name, spec.stat().st_mtime, measure_disks(spec.parent))
+        for spec in place.snapshots.glob(f"[!.]*/{place.spec.name}")
+    )
+    return sorted(found, key=lambda snapshot: snapshot.time)
+
+
+@contextlib.contextmanager
+def _working(place: ClusterPlace) -> Iterator[Path]:
+    """Lock a cluster's snapshots; yields an empty directory that ends with the block."""
+    work = place.snapshots / ".work"
+    with explain_full_disk(work):
+        place.snapshots.mkdir(mode=0o700, exist_ok=True)
+        with (place.snapshots / ".lock").open("w") as lock:
+            if not try_lock(lock):
+                raise Busy(f"another command works on the snapshots of cluster {place.id}")
+            shutil.rmtree(work, ignore_errors=True)
+            work.mkdir()
+            try:
+                yield work
+            finally:
+                shutil.rmtree(work, ignore_errors=True)
+
+
+def _copy_disks(source: Path, target: Path) -> None:
+    target.mkdir()
+    for disk in list_disks(source):
+        copy_disk(disk, target / disk.name, private=True)
+
+
+def _sync(directory: Path) -> None:
+    sync_paths(*directory.iterdir(), directory)
+
+
+def _replace(new: Path, target: Path) -> None:
+    """Put a snapshot in place; an earlier one of its name lands beside `new`."""
+    try:
+        exchange(new, target)
+    except OSError:  # there is no earlier one, or the file system is NFS
+        if target.exists():
+            target.rename(new.with_name("old"))
+        new.rename(target)
+
+
+def _copy_running(place: ClusterPlace, target: Path) -> float:
+    """Sync the nodes, and copy their disks during a pause; return the pause's length."""
+    with talking(place.control) as steer:
+        steer(Steer())
+        status = ask(place, Status())
+        manner = Manner(ramdisk=True, input=False, timeout_s=SYNC_S)
+        for row in () if status["paused"] else status["nodes"]:
+            if failed := run_command(place, row["node"], ["sync"], manner):
+                raise SsiError(f"node{row['node']}: sync has ended with status {failed}")
+        began = time.monotonic()
+        steer(Pause(paused=True))
+        _copy_disks(place.state, target)
+        steer(Pause(paused=False))
+        return time.monotonic() - began
+
+
+def save(place: ClusterPlace, name: str) -> float:
+    """Make or replace a snapshot; return how long the cluster has stood still, in seconds."""
+    target, paused_s = locate(place, name), 0.0
+    with _working(place) as work:
+        if listens(place):
+            paused_s = _copy_running(place, work / "new")
+        else:
+            with stopped(place):
+                _copy_disks(place.state, work / "new")
+        shutil.copy(place.spec, work / "new")
+        _sync(work / "new")
+        _replace(work / "new", target)
+        sync_paths(place.snapshots, place.state)
+    return paused_s
+
+
+def restore(place: ClusterPlace, name: str) -> None:
+    """Give a cluster a snapshot's disks. A running cluster ends only once the copy is whole."""
+    with _working(place) as work:
+        source, new = find(place, name), work / "new"
+        _copy_disks(source, new)
+        then = ClusterSpec.from_json((source / place.spec.name).read_text())
+        spec = dataclasses.replace(
+            place.read_spec() or then,
+            root_source=then.root_source,
+            software=then.software,
+            preparation=then.preparation,
+        )
+        (new / place.spec.name).write_text(spec.to_json())
+        _sync(new)
+        if listens(place):
+            crash_nodes(place, [row["node"] for row in ask(place, Status())["nodes"]])
+        place.root.touch()  # the user may have lost the root
+        with stopped(place):
+            new.rename(place.state / INCOMING)
+            settle_disks(place)
+
+
+def remove(place: ClusterPlace, name: str) -> None:
+    """Delete a snapshot."""
+    with _working(place) as work:
+        find(place, name).rename(work / "old")
+        sync_paths(place.snapshots)

@@ -1,0 +1,38 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Ending a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ssi.common.errors import SsiError
+from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.liveness import wait_unlocked
+from ssi.host.cluster.requests import Remove, Stop
+from ssi.host.cluster.spec import ClusterPlace
+
+END_S = 75.0
+"""Time beyond a stop's deadline: for init's shutdown entries, and to kill late nodes and exit."""
+
+
+def _wait_ended(place: ClusterPlace) -> None:
+    if not wait_unlocked(place, END_S):
+        raise SsiError(
+            f"cluster {place.id}: its supervisor does not end",
+            hint="`ssi clean --force` ends the supervisor",
+        )
+
+
+def crash_nodes(place: ClusterPlace, nodes: Sequence[int]) -> list[int]:
+    """Crash `nodes` and return them. After the last node, wait for the supervisor's end."""
+    answer = ask(place, Remove(nodes))
+    if answer.get("ends"):
+        _wait_ended(place)
+    return [int(node) for node in answer["nodes"]]
+
+
+def stop_cluster(place: ClusterPlace, *, timeout_s: int) -> list[int]:
+    """Stop the cluster; return the nodes that had to be killed. Never hangs."""
+    answer = ask(place, Stop(timeout_s), timeout_s=timeout_s + END_S)
+    _wait_ended(place)
+    return [int(node) for node in answer["killed"]]

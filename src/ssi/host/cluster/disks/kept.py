@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The disks that a cluster keeps, and the locks under which they may be changed."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.host.cluster.disks.halves import merge_halves
+from ssi.host.cluster.liveness import is_alive
+from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.cluster.strays import end_strays
+from ssi.host.disk import lock_disk, sync_paths, try_lock
+
+INCOMING = "incoming"
+"""A complete directory of files that are to replace the cluster's."""
+
+
+@contextlib.contextmanager
+def locked(place: ClusterPlace) -> Iterator[int]:
+    """Hold the cluster's lock; yields its descriptor, which a child may inherit and hold on."""
+    try:
+        fd = os.open(place.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    except PermissionError as error:  # `sudo ssi start` can keep HOME, so root may own the lock
+        raise SsiError(
+            f"cluster {place.id} in {place.state} belongs to another user",
+            hint="start another cluster with `ssi start --new`",
+        ) from error
+    try:
+        if not try_lock(fd):
+            raise SsiError(
+                f"cluster {place.id} is running already, or starting or stopping",
+                hint=f"add nodes with `ssi add {place.id} NODE…`, "
+                "or start another cluster with `ssi start --new`",
+            )
+        yield fd
+    finally:
+        os.close(fd)
+
+
+def claim_root(place: ClusterPlace) -> int:
+    """Lock the cluster's root; return the lock's descriptor, which each kernel inherits.
+
+    No other process can lock the root while a kernel that may write to the root lives.
+    """
+    fd = lock_disk(place.root)
+    if fd is None:
+        raise SsiError(
+            f"the root of cluster {place.id} is in use by a process that is no node of it",
+            hint=f"`fuser -v {place.root}` shows the process",
+        )
+    return fd
+
+
+def list_disks(directory: Path) -> list[Path]:
+    """Return the disks of a cluster or of a snapshot."""
+    patterns = "root.img", "half_2.img", "data_[0-9]*.img"
+    return [disk for pattern in patterns for disk in sorted(directory.glob(pattern))]
+
+
+def measure_disks(directory: Path) -> int:
+    """Return the bytes that the disks in `directory` take."""
+    with contextlib.suppress(OSError):
+        return sum(disk.stat().st_blocks * 512 for disk in list_disks(directory))
+    return 0
+
+
+def settle_disks(place: ClusterPlace) -> None:
+    """Finish a restore, and merge a mirror's halves. An interrupted call may be repeated."""
+    incoming, link = place.state / INCOMING, place.state / "link.partial"
+    if (incoming / place.spec.name).exists():
+        sync_paths(place.state)
+        for file in incoming.iterdir():
+            link.unlink(missing_ok=True)
+            link.hardlink_to(file)
+            link.replace(place.state / file.name)
+        for disk in list_disks(place.state):
+            if not (incoming / disk.name).exists():
+                disk.unlink()
+        sync_paths(place.state)
+        (incoming / place.spec.name).unlink()
+        sync_paths(incoming)
+    shutil.rmtree(incoming, ignore_errors=True)
+    merge_halves(place)
+
+
+@contextlib.contextmanager
+def stopped(place: ClusterPlace) -> Iterator[int]:
+    """Keep a stopped cluster from starting during the block; yields the lock of its root."""
+    if is_alive(place):
+        raise SsiError(f"cluster {place.id} is running, or in use", hint=f"ssi stop {place.id}")
+    with locked(place):
+        list(end_strays(place))
+        settle_disks(place)
+        root = claim_root(place)
+        try:
+            yield root
+        finally:
+            os.close(root)

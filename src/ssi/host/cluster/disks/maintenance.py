@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Work on the disks of a stopped cluster, by one kernel that starts none of the root's services."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import shlex
+import shutil
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import IO
+
+from ssi.common.errors import SsiError, UsageError
+from ssi.common.logfile import read_tail
+from ssi.host.build.artifacts import find_artifacts
+from ssi.host.cluster.disks.fsck import Finding, judge
+from ssi.host.cluster.disks.kept import stopped
+from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.uml.cmdline import DELAY_LOOP
+from ssi.host.uml.process import UmlProcess, become_subreaper
+
+MOUNT = "mount -t gfs2 -o noatime,lockproto=lock_nolock,acl /dev/ubda /sysroot"
+"""Also replays the journals of crashed nodes."""
+GROWTH_MIB = 256
+"""gfs2_grow adds whole resource groups."""
+
+
+def _find_images(place: ClusterPlace) -> tuple[Path, Path]:
+    built, spec = find_artifacts(), place.read_spec()
+    if built.kernel and built.ramdisk:
+        return built.kernel, built.ramdisk
+    if spec and spec.kernel.exists() and spec.ramdisk.exists():
+        return spec.kernel, spec.ramdisk
+    raise SsiError("there is no kernel or no ramdisk", hint="make them with `ssi build all`")
+
+
+async def _run_kernel(argv: Sequence[str], fds: Sequence[int], log: IO[bytes]) -> None:
+    become_subreaper()
+    process = await UmlProcess.start(argv, pass_fds=fds, log=log)
+    try:
+        await process.wait()
+    finally:
+        await process.kill()
+
+
+def _run_script(
+    place: ClusterPlace,
+    lock: int,
+    script: str,
+    *,
+    output: int = 1,
+    more: Mapping[str, Path] | None = None,
+    dry: bool = False,
+) -> int:
+    """Run a script beside the root and `more` disks; return its status. `dry`: keep no write."""
+    kernel, ramdisk = _find_images(place)
+    log = place.logs / "maintenance.log"
+    with contextlib.ExitStack() as stack:
+        # The links have short and plain names, which UML needs.
+        links = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ssi-", dir="/tmp")))
+        text = os.fsencode(script)
+        (links / "script").write_bytes(text + bytes(-len(text) % 4096))  # a disk has whole blocks
+        files = {"initrd": ramdisk, "ubd0": place.root, "ubd1r": links / "script", **(more or {})}
+        for name, path in files.items():
+            (links / name).symlink_to(path)
+        overlay = {"ubd0": f"{links}/writes,"} if dry else {}
+        said, errors = (stack.enter_context(tempfile.TemporaryFile(dir=place.state)) for _ in "12")
+        argv = [
+            os.fspath(kernel),
+            f"mem={512 + (place.root.stat().st_size >> 31)}M",
+            "umid=alone",
+            f"uml_dir={links}",
+            "rdinit=/sbin/maintain-root",
+            *(f"{name}={overlay.get(name, '')}{links / name}" for name in files),
+            "con=null",
+            "con0=null,fd:1",
+            "ssl=null",
+            f"ssl0=null,fd:{said.fileno()}",
+            f"ssl1=null,fd:{errors.fileno()}",
+            # The root's own programs may run, and the cluster may be a guarded one.
+            "seccomp=off" if (spec := place.read_spec()) and spec.guarded else "seccomp=on",
+            "panic=-1",
+            "noreboot",
+            "quiet",
+            DELAY_LOOP,
+        ]
+        with log.open("wb") as file:
+            asyncio.run(_run_kernel(argv, (lock, said.fileno(), errors.fileno()), file))
+        for source, fd in (said, output), (errors, 2):
+            source.seek(0)
+            with open(fd, "wb", closefd=False) as target:
+                shutil.copyfileobj(source, target)
+    if not (found := re.search(rb"ssi-status (\d+)", log.read_bytes())):
+        raise SsiError(f"the kernel has ended early: {read_tail(log)}", hint=f"see {log}")
+    return int(found[1])
+
+
+def run_inside(place: ClusterPlace, node: int, argv: Sequence[str], output: int) -> int:
+    """Run a program of the root, with the data disk of `node`; return its status."""
+    with stopped(place) as lock:
+        more = {"ubd2": place.data(node)} if place.data(node).exists() else {}
+        data = ["mount -t ext4 /dev/ubdc /sysroot/data"] * len(more)
+        inside = ["unshare", "--root=/sysroot", "--wd=/root", "env", "LANG=C.UTF-8", *argv]
+        script = "\n".join([MOUNT, *data, shlex.join(inside)])
+        return _run_script(place, lock, script, output=output, more=more)
+
+
+def check_root(place: ClusterPlace, *, repair: bool) -> Finding:
+    """Run fsck, which shows what it finds; return the root's state afterwards."""
+    replay = f"! {MOUNT} || umount /sysroot"
+    with stopped(place) as lock, tempfile.TemporaryFile(dir=place.state) as said:
+        if repair:
+            # After fsck's own replay, a crashed node's share of the counts would be added again.
+            with contextlib.suppress(SsiError):  # the damage may end this kernel
+                _run_script(place, lock, replay)
+            status = _run_script(place, lock, "fsck.gfs2 -y /dev/ubda")
+            return Finding.SOUND if status in {0, 1} else Finding.DAMAGED
+        script = f"{replay}; fsck.gfs2 -n /dev/ubda 2>&1"
+        status = _run_script(place, lock, script, output=said.fileno(), dry=True)
+        said.seek(0)
+        report = said.read().decode(errors="replace")
+    finding = judge(status, report)
+    if finding is not Finding.UNTIDY:  # else fsck has two lines for each unused block
+        sys.stdout.write(report)
+    return finding
+
+
+def grow_root(place: ClusterPlace, size_mib: int) -> None:
+    """Enlarge the root's disk and its file system. An interrupted call may be repeated."""
+    with stopped(place) as lock:
+        now_mib = place.root.stat().st_size >> 20
+        if size_mib != now_mib and size_mib < now_mib + GROWTH_MIB:
+            raise UsageError(
+                f"the root has {now_mib}M, and can only grow, by {GROWTH_MIB}M or more"
+            )
+        try:
+            os.ftruncate(lock, max(size_mib << 20, place.root.stat().st_size))
+        except OSError as error:
+            raise SsiError(f"{place.root}: {error.strerror}") from error
+        if _run_script(place, lock, f"{MOUNT}; gfs2_grow -q /sysroot >/dev/null"):
+            raise SsiError("the file system has not grown")

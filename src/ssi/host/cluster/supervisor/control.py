@@ -1,0 +1,339 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The supervisor's socket: one request a connection, its events, its answer."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import struct
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from ssi.common import wire
+from ssi.common.errors import NodeLost, ProtocolError, SsiError
+from ssi.common.line import Line
+from ssi.common.nodes import FEW
+from ssi.common.tagged import Dispatcher
+from ssi.common.wire import Message, Value
+from ssi.host.cluster.disks.space import explain_full_disk
+from ssi.host.cluster.losses import Loss
+from ssi.host.cluster.requests import (
+    Add,
+    AddOn,
+    Attach,
+    Discard,
+    Disown,
+    Exec,
+    Facts,
+    Net,
+    Publish,
+    Remove,
+    Request,
+    Start,
+    Status,
+    Steer,
+    Stop,
+)
+from ssi.host.cluster.supervisor.owner import Owner
+from ssi.host.cluster.supervisor.pausing import USER
+from ssi.host.cluster.supervisor.sessions import run_console
+from ssi.host.cluster.supervisor.streamline import send_loss, send_packet_notice
+from ssi.host.cluster.supervisor.supervisor import Supervisor
+from ssi.host.cluster.supervisor.testbed import TestBed
+from ssi.host.net.faults import Faults, render_faults
+from ssi.host.net.published import Published
+
+Answer = dict[str, Any]
+
+BEGIN_S = 10.0
+"""The supervisor ends unless the start request arrives within this time."""
+
+LEAVE_S = 20.0
+POLL_S = 2.0
+STEPS = {"ring": "have booted", "locks": "have joined, and mount the root"}
+"""The phases whose progress a large start reports."""
+
+
+class _Client(Value):
+    """A client that waits for an answer."""
+
+    notify: Callable[[str], None]
+    person: bool
+    """Whether a user at a terminal reads the client's notices."""
+
+
+class Control:
+    """Serves requests to one supervisor."""
+
+    def __init__(self, supervisor: Supervisor) -> None:
+        self._supervisor = supervisor
+        self._started = time.time()
+        # `ssi start` may have died before sending its request.
+        self._deadline = asyncio.get_running_loop().call_later(BEGIN_S, supervisor.finished.set)
+        self._clients: dict[Line, _Client] = {}
+        """The clients that receive notices about the cluster."""
+        self._unreported: dict[int, Loss] = {}
+        """The losses that no user at a terminal has seen."""
+        supervisor.on_lost = self._on_lost
+        self._requests = Dispatcher[[Line], Awaitable[Answer | None]](Request.TAG)
+        self._requests.on(Start, self._start)
+        self._requests.on(Add, self._add)
+        self._requests.on(AddOn, self._add)
+        self._requests.on(Remove, self._rm)
+        self._requests.on(Stop, self._stop)
+        self._requests.on(Status, self._status)
+        self._requests.on(Exec, self._exec)
+        self._requests.on(Attach, self._console)
+        self._requests.on(Net, self._net)
+        self._requests.on(Publish, self._publish)
+        self._requests.on(Facts, self._facts)
+        self._requests.on(Disown, self._disown)
+        self._requests.on(Discard, self._discard)
+        self._testbed = TestBed(supervisor, self._requests)
+        self.owner = Owner(supervisor.spec.owner, supervisor.finished)
+
+    async def serve(self, ready: int) -> None:
+        """Serve until the cluster ends; write a byte to `ready` once the socket listens."""
+        path = self._supervisor.place.control
+        server = await asyncio.start_unix_server(self._serve_one, path, limit=wire.MAX_LINE)
+        path.chmod(0o600)
+        os.write(ready, b"1")
+        os.close(ready)
+        # Not `async with`: since Python 3.12 that waits for all clients, and monitors stay.
+        with contextlib.closing(server):
+            await self._supervisor.finished.wait()
+
+    async def _serve_one(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        line = Line(reader, writer)
+        try:
+            _check_peer(writer.get_extra_info("socket"))
+            request = await line.receive()
+            if request is not None:
+                await self._answer(line, request)
+        except SsiError as error:
+            await line.send(wire.error_message(error))
+        finally:
+            await line.close()
+
+    async def _answer(self, line: Line, request: Message) -> None:
+        name = wire.get_text(request, Request.TAG)
+        if not self._requests.handles(request):
+            raise ProtocolError(f"unknown request {name!r:.40}")
+        # A console is a user's screen, and `ssi ls` and monitors show losses themselves.
+        if name not in {Attach.KIND, Status.KIND, Facts.KIND, Steer.KIND}:
+            notify = send_packet_notice if name == Exec.KIND else _send_notice
+            client = _Client(partial(notify, line), request.get("person") is True)
+            self._clients[line] = client
+            if client.person:
+                self._report_earlier(client)
+        try:
+            answer = await self._requests.dispatch(request, line)
+        finally:
+            self._clients.pop(line, None)
+        if answer is not None:  # else the request's handler has sent the result
+            await line.send({"is": "done", **answer})
+
+    def notify(self, text: str) -> None:
+        """Send a notice to all clients that wait for an answer."""
+        for client in self._clients.values():
+            client.notify(text)
+
+    def _on_lost(self, loss: Loss) -> None:
+        if not any(client.person for client in self._clients.values()):
+            self._unreported[loss.node] = loss
+        self.notify(str(loss))
+
+    def _report_earlier(self, client: _Client) -> None:
+        """Report to `client`, once, the losses that no user has seen."""
+        for node, loss in self._unreported.items():
+            if self._supervisor.losses.get(node) is loss:
+                client.notify(str(loss))
+        self._unreported.clear()
+
+    # -- requests ------------------------------------------------------------------------------
+
+    async def _add(self, request: Add, line: Line) -> Answer:
+        self._supervisor.pausing.refuse()
+        if request.ssh_agent:
+            os.environ["SSH_AUTH_SOCK"] = request.ssh_agent
+        hosts = dict.fromkeys(request.nodes, request.host) if isinstance(request, AddOn) else {}
+        for node, member in self._supervisor.members.items():
+            if hosts.get(node, member.host) != member.host:
+                raise SsiError(
+                    f"node{node} is up on {member.host}",
+                    hint=f"first say `ssi stop {self._supervisor.spec.id} {node}`",
+                )
+        return await self._boot(request.nodes, hosts, line)
+
+    async def _boot(self, nodes: Sequence[int], hosts: Mapping[int, str], line: Line) -> Answer:
+        """Start nodes while the client waits; kill these nodes if the client goes (Ctrl-C)."""
+        new = sorted(set(nodes) - self._supervisor.members.keys())
+        passed = dict.fromkeys(STEPS, 0)
+
+        def report(node: int, phase: str) -> None:
+            if phase in passed and node in new and len(new) > FEW:
+                passed[phase] += 1
+                if passed[phase] % FEW == 0 or passed[phase] == len(new):
+                    _send_notice(line, f"{passed[phase]} of {len(new)} nodes {STEPS[phase]}")
+            line.post({"is": "phase", "node": node, "phase": phase})
+
+        async def start() -> list[int]:
+            wanted = {node: hosts.get(node) or self._supervisor.hosts.name_of(node) for node in new}
+            await self._supervisor.hosts.prepare(wanted, partial(_send_notice, line))
+            if self._supervisor.members:
+                self._supervisor.grow(new)
+            return await self._supervisor.start(new, report)
+
+        booting = asyncio.create_task(start())
+        leaving = asyncio.create_task(line.receive())
+        try:
+            await asyncio.wait({booting, leaving}, return_when=asyncio.FIRST_COMPLETED)
+            booting.cancel()
+            await asyncio.wait({booting})
+            failed = [] if booting.cancelled() else booting.result()
+        finally:
+            leaving.cancel()
+        return {
+            "nodes": [node for node in new if node not in failed],
+            "failed": failed,
+            "cancelled": booting.cancelled(),
+            "notes": self._supervisor.notes,
+        }
+
+    async def _start(self, request: Start, line: Line) -> Answer:
+        started = False
+        self._deadline.cancel()
+        try:
+            await self._supervisor.open_address()
+            answer = await self._boot(request.nodes, request.hosts or {}, line)
+            started = not answer["cancelled"]
+            return answer
+        finally:
+            if not started:
+                self._supervisor.finished.set()
+
+    async def _rm(self, request: Remove, _: Line) -> Answer:
+        self._supervisor.pausing.refuse(unless=USER)
+        for node in request.nodes:
+            # A lost node is gone already; only its entry in the losses is removed.
+            if not self._supervisor.losses.pop(node, None):
+                self._supervisor.find(node)
+        await self._supervisor.crash(request.nodes)
+        if waits := self._supervisor.explain_unserved():
+            self.notify(waits)
+        if not self._supervisor.members and not request.stays:
+            self._supervisor.finished.set()
+        return {"nodes": sorted(request.nodes), "ends": self._supervisor.finished.is_set()}
+
+    async def _stop(self, request: Stop, _: Line) -> Answer:
+        self._supervisor.pausing.refuse(unless=USER)
+        await self._supervisor.pausing.release(USER)
+        timeout_s = LEAVE_S if request.within_s is None else request.within_s
+        killed = await self._supervisor.stop(timeout_s=timeout_s)
+        self._supervisor.finished.set()
+        return {"killed": killed}
+
+    async def _disown(self, _: Disown, __: Line) -> Answer:
+        self.owner.forget()
+        for member in self._supervisor.members.values():
+            member.streams.spare()
+        return {}
+
+    async def _discard(self, _: Discard, __: Line) -> Answer:
+        self.owner.abandon()
+        return {}
+
+    async def _status(self, _: Status, __: Line) -> Answer:
+        members = sorted(self._supervisor.members.items())
+        full_disk = explain_full_disk(self._supervisor.place.state)
+        return {
+            "id": self._supervisor.spec.id,
+            "started": self._started,
+            "owner": self.owner.pid,
+            "paused": self._supervisor.pausing.explain(),
+            "nodes": [
+                {**m.row(), "trouble": self._supervisor.explain_trouble(m) or full_disk}
+                for _, m in members
+            ],
+            "published": self._supervisor.list_published(),
+            "lost": [loss for _, loss in sorted(self._supervisor.losses.items())],
+        }
+
+    async def _facts(self, _: Facts, line: Line) -> None:
+        """Send a monitor the host's facts whenever they change, until the monitor goes."""
+        async with asyncio.TaskGroup() as group:
+            sending = group.create_task(self._send_facts(line))
+            await line.read()
+            sending.cancel()
+
+    async def _send_facts(self, line: Line) -> None:
+        sent = None
+        while True:
+            if (facts := self._list_facts()) == sent:
+                # No event marks that a daemon has been silent for too long.
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(POLL_S):
+                        await self._supervisor.changes.wait()
+            else:
+                await line.send(sent := facts)
+
+    def _list_facts(self) -> Message:
+        members, faults = self._supervisor.members, self._supervisor.faults
+        injected = self._testbed.injected
+        lost = {node: loss.why for node, loss in self._supervisor.losses.items()}
+        troubles = {
+            node: self._supervisor.explain_trouble(member) for node, member in members.items()
+        }
+        return {
+            "phases": {node: member.phase for node, member in members.items()},
+            "troubles": lost | {node: trouble for node, trouble in troubles.items() if trouble},
+            "faults": [*render_faults(faults) * (faults != Faults()), *injected.render()],
+            "networks": {"interconnect": faults.to_json(), "test": injected.network.to_json()},
+            "paused": self._supervisor.pausing.explain(),
+            "hosts": self._supervisor.hosts.list_names(),
+        }
+
+    async def _exec(self, request: Exec, line: Line) -> None:
+        """Run a command. Behind the request both sides send packets."""
+        try:
+            member = self._supervisor.find(request.node)
+        except NodeLost as error:
+            send_loss(line, error)
+        else:
+            if paused := self._supervisor.pausing.explain():
+                send_packet_notice(line, f"the command waits: the cluster is {paused}")
+            await member.streams.run(line)
+
+    async def _console(self, request: Attach, line: Line) -> Answer:
+        answer = await run_console(self._supervisor, request, line)
+        loss = self._supervisor.losses.get(request.node)
+        if answer["lost"] and loss:
+            _send_notice(line, str(loss))
+        return answer
+
+    async def _net(self, request: Net, _: Line) -> Answer:
+        if request.faults is not None:
+            await self._supervisor.apply_faults(Faults.from_json(request.faults))
+        return {"faults": self._supervisor.faults.to_json()}
+
+    async def _publish(self, request: Publish, _: Line) -> Answer:
+        ports = [Published.from_text(text) for text in request.ports]
+        publishing = self._supervisor.publishing
+        await (publishing.remove if request.remove else publishing.add)(ports)
+        return {"published": self._supervisor.list_published()}
+
+
+def _send_notice(line: Line, text: str) -> None:
+    line.post({"is": "notice", "text": text})
+
+
+def _check_peer(peer: socket.socket) -> None:
+    """Refuse other users than ours and root; the socket's directory does so too."""
+    credentials = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
+    _, uid, _ = struct.unpack("3i", credentials)
+    if uid not in {0, os.getuid()}:
+        raise SsiError("not your cluster")

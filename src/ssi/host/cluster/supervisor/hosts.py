@@ -1,0 +1,236 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The hosts of a cluster: each node's kernel runs here, or below the agent of a far host."""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import contextlib
+import itertools
+import os
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping
+from pathlib import Path
+
+from ssi.common.addresses import CLUSTER_ADDRESS
+from ssi.common.errors import SsiError, UsageError
+from ssi.common.half import STORAGE_NODES
+from ssi.host.build.virtiofsd import virtiofsd_argv
+from ssi.host.capacity import check_room
+from ssi.host.cluster.disks.images import HeldImage
+from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+from ssi.host.disk import PRIVATE, make_blank, make_ext4
+from ssi.host.far.link import FarHost, Files, read_files
+from ssi.host.far.messages import Boot
+from ssi.host.far.placement import MAIN, parse_host
+from ssi.host.net.switch import Switch
+from ssi.host.uml.cmdline import NodeSpec
+from ssi.host.uml.cpus import Cpus
+from ssi.host.uml.node import VirtualNode, run_node
+from ssi.host.uml.pauses import Pauses
+from ssi.host.uml.virtiofs import serving
+from ssi.host.volume import check_volumes, parse_volume, render_targets
+
+SERVING_MIB = 4
+"""A near node gets so much more memory for each far node that it may have to serve."""
+
+Notify = Callable[[str], None]
+
+
+class Hosts:
+    """Starts kernels. A node stays with its host until the user names another."""
+
+    def __init__(
+        self, spec: ClusterSpec, switch: Switch, group: asyncio.TaskGroup, root: int
+    ) -> None:
+        """`root` is the descriptor that has the lock of the root: each kernel inherits it."""
+        self._spec = spec
+        self._place = ClusterPlace(spec.id)
+        self._switch = switch
+        self._group = group
+        self._root = root
+        self.kernel = HeldImage(spec.kernel, self._place.state / "linux")
+        self._ramdisk = HeldImage(spec.ramdisk, self._place.state / "ramdisk")
+        self.token_ms = spec.token_ms
+        self._cpus = Cpus(spec.cpus)
+        self.pauses = Pauses()
+        self._volumes = sorted(map(parse_volume, spec.volumes), key=lambda volume: volume.target)
+        self._tasks = [group.create_task(self._cpus.watch())]
+        self._runs = itertools.count(1)
+        self._running: set[int] = set()
+        self._names: dict[int, str] = {}
+        self._far: dict[str, FarHost] = {}
+        self._images: dict[str, list[str]] = {}
+        """The names of the kernel and the ramdisk that each far host has got last."""
+
+    def close(self) -> None:
+        """End all links."""
+        for task in self._tasks:
+            task.cancel()
+        self.kernel.close()
+        self._ramdisk.close()
+
+    def name_of(self, node: int) -> str:
+        """Return the host on which `node` runs, has run last, or would run."""
+        return self._names.get(node, MAIN)
+
+    def list_names(self) -> dict[int, str]:
+        """Return the host of each node that has ever run; nothing if all are near."""
+        return dict(self._names) if set(self._names.values()) - {MAIN} else {}
+
+    def count_cpus(self, name: str) -> int:
+        """Return the CPUs of a host."""
+        return len(os.sched_getaffinity(0)) if name == MAIN else max(1, self._far[name].cpus)
+
+    def disk_of(self, node: int) -> Path | None:
+        """Return the image that `node` has as a disk of its own."""
+        if self._spec.disks > 1:
+            return self._place.half(node) if node in STORAGE_NODES else None
+        return self._place.root if self.name_of(node) == MAIN else None
+
+    async def pause(self, near_kernels: Collection[int]) -> None:
+        """Stop these kernels, all far ones and their clocks; raises SsiError."""
+        guarded = self._spec.guarded
+        far = (host.set_paused(paused=True, guarded=guarded) for host in self._far.values())
+        await asyncio.gather(*far, self.pauses.begin(near_kernels, guarded=guarded))
+
+    async def resume(self) -> None:
+        """Let all kernels go on."""
+        self.pauses.end()
+        guarded = self._spec.guarded
+        await asyncio.gather(
+            *(host.set_paused(paused=False, guarded=guarded) for host in self._far.values())
+        )
+
+    async def prepare(self, wanted: Mapping[int, str], notify: Notify) -> None:
+        """Make the `wanted` hosts of new nodes fit to boot them, or raise SsiError."""
+        for node, name in wanted.items():
+            if parse_host(name) != MAIN and self._spec.disks > 1 and node in STORAGE_NODES:
+                raise UsageError(f"node{node} has a half of the root, and must run on this host")
+            if name != MAIN and (self._spec.data_mib or self._volumes):
+                raise UsageError("a cluster with volumes or data disks runs on one host")
+        check_volumes(self._volumes)
+        counts = collections.Counter(wanted.values())
+        check_room(counts.pop(MAIN, 0), sum(self.name_of(node) == MAIN for node in self._running))
+        if counts:
+            try:
+                files = await asyncio.to_thread(
+                    read_files, linux=self.kernel.find(), ramdisk=self._ramdisk.find()
+                )
+            except OSError as error:
+                raise SsiError(f"{error.filename}: {error.strerror}") from error
+            await asyncio.gather(*(self._prepare(*one, files, notify) for one in counts.items()))
+        self._names |= {node: name for node, name in wanted.items() if node not in self._running}
+
+    async def _prepare(self, name: str, count: int, files: Files, notify: Notify) -> None:
+        if name not in self._far or self._far[name].loss:
+            taken = {host.trunk for host in self._far.values() if not host.loss}
+            trunk = next(number for number in itertools.count(1) if number not in taken)
+            self._far[name] = FarHost(name, trunk, self._switch)
+            self._tasks.append(self._group.create_task(self._far[name].run(self._spec.cpus)))
+        try:
+            await self._far[name].prepare(count, files, notify)
+        except SsiError as error:
+            raise SsiError(f"host {name}: {error}", hint=error.hint) from error
+        self._images[name] = list(files)
+
+    @contextlib.asynccontextmanager
+    async def run_node(self, node: int) -> AsyncIterator[VirtualNode]:
+        """Run a node during the block; afterwards no frame of the node passes the switch."""
+        if node in self._running:
+            raise SsiError(f"node{node} is being started already")
+        for log in (self._place.console_log(node), self._place.uml_log(node)):
+            log.unlink(missing_ok=True)
+        run = self._run_near if self.name_of(node) == MAIN else self._run_far
+        self._running.add(node)
+        try:
+            async with run(node, f"n{node}-{os.getpid()}-{next(self._runs)}") as virtual:
+                yield virtual
+        finally:
+            await self._switch.detach(node)
+            self._running.remove(node)
+
+    @contextlib.asynccontextmanager
+    async def _run_near(self, node: int, umid: str) -> AsyncIterator[VirtualNode]:
+        cluster, place = self._spec, self._place
+        make_blank(place.swap(node), cluster.swap_mib << 20)
+        place.swap(node).chmod(PRIVATE)
+        data = place.data(node) if cluster.data_mib else None
+        if data and not data.exists():
+            await asyncio.to_thread(make_ext4, data, cluster.data_mib << 20)
+        serving_mib = SERVING_MIB * sum(name != MAIN for name in self._names.values())
+        async with self._serving_volumes(node, umid) as devices:
+            spec = NodeSpec(
+                node=node,
+                kernel=self.kernel.find(),
+                ramdisk=self._ramdisk.find(),
+                root=self.disk_of(node),
+                swap=place.swap(node),
+                memory_mib=cluster.memory_mib + serving_mib,
+                umid=umid,
+                uml_dir=place.runtime / "uml",
+                guarded=cluster.guarded,
+                cpus=cluster.cpus,
+                turns=self._cpus.turns,
+                pauses=self.pauses.file,
+                data=data,
+                extra=(*self._list_parameters(node), *devices.values()),
+            )
+            async with run_node(
+                spec,
+                network=await self._switch.attach(node),
+                held=self._root,
+                console_log=place.console_log(node),
+                uml_log=place.uml_log(node),
+            ) as virtual:
+                with place.groups.open("a") as groups:
+                    groups.write(f"{virtual.process.group}\n")
+                with self._cpus.binding(node, virtual.process.group, *devices):
+                    yield virtual
+
+    @contextlib.asynccontextmanager
+    async def _serving_volumes(self, node: int, umid: str) -> AsyncIterator[dict[int, str]]:
+        """Serve the volumes to one kernel; yields its parameters by the servers' process groups."""
+        async with contextlib.AsyncExitStack() as stack:
+            devices = []
+            for number, volume in enumerate(self._volumes):
+                path = self._place.runtime / f"uml/{umid}.{number}"
+                with self._place.uml_log(node).open("ab") as log:
+                    server = serving(virtiofsd_argv(), volume, number, path, log)
+                    devices.append(await stack.enter_async_context(server))
+            yield dict(devices)
+
+    @contextlib.asynccontextmanager
+    async def _run_far(self, node: int, umid: str) -> AsyncIterator[VirtualNode]:
+        cluster, place, host = self._spec, self._place, self._far[self.name_of(node)]
+        if host.loss or not host.cpus:
+            raise SsiError(f"node{node} cannot be started: its host {host.name} was lost")
+        kernel, ramdisk = self._images[host.name]
+        order = Boot(
+            node,
+            kernel,
+            ramdisk,
+            cluster.memory_mib,
+            cluster.swap_mib,
+            umid,
+            cluster.guarded,
+            cluster.cpus,
+            tuple(self._list_parameters(node)),
+        )
+        await self._switch.route(node, host.trunk)
+        async with host.run_node(order, place.console_log(node), place.uml_log(node)) as virtual:
+            yield virtual
+
+    def _list_parameters(self, node: int) -> Iterator[str]:
+        """Yield the cluster's parameters for the nodes' kernel command lines."""
+        yield f"ssi.token_ms={self.token_ms}"
+        if self._spec.disks > 1:
+            yield "ssi.root=mirror"
+            if node in STORAGE_NODES:
+                yield "ssi.half=/dev/ubda"
+        elif not self.disk_of(node):
+            yield "ssi.root=served"
+        if self._volumes:
+            yield f"ssi.volumes={render_targets(self._volumes)}"
+        # A ramdisk of an older version does not know the parameter.
+        if self._spec.addresses != (CLUSTER_ADDRESS,):
+            yield f"ssi.address={','.join(self._spec.addresses)}"

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Each node needs a journal of the root. One node at a time adds journals, or too many arise.
+
+The other mounted nodes then get the same order, by which their kernels learn of the journals.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from ssi.common.hostmessages import AddJournals, NeedJournal
+from ssi.host.cluster.supervisor.member import Member
+
+
+class Journals:
+    """The orders to add journals, and the nodes that wait for a journal."""
+
+    def __init__(self, members: Mapping[int, Member]) -> None:
+        self._members = members
+        self._ordered: dict[int, int] = {}
+        """The number of journals in each node's unanswered order."""
+        self._wanted = 0
+        self._made = 0
+        self._waiting: set[int] = set()
+
+    @property
+    def are_awaited(self) -> bool:
+        """Whether a node is adding journals, or learning of them."""
+        return any(not self._members[node].trouble for node in self._ordered)
+
+    def ask_for(self, count: int) -> None:
+        """Have a mounted node add journals until the root has `count`."""
+        self._wanted = max(self._wanted, count)
+        self._go_on()
+
+    def on_need(self, _: NeedJournal, member: Member) -> None:
+        """A node has found no free journal."""
+        self._waiting.add(member.number)
+        self.ask_for(len(self._members))
+
+    def on_lost(self, node: int) -> None:
+        """A node's ssid has ended, and will answer no order."""
+        self._ordered.pop(node, None)
+        self._go_on()
+
+    def on_done(self, node: int) -> None:
+        """A node has carried out its order."""
+        made = self._ordered.pop(node, 0)
+        if made > self._made:
+            self._made = made
+            self._order({*self._list_mounted()} - {node}, made)
+        self._go_on()
+
+    def _list_mounted(self) -> list[int]:
+        return sorted(n for n, one in self._members.items() if one.phase in {"mounted", "ready"})
+
+    def _order(self, nodes: Collection[int], count: int) -> None:
+        for node in nodes:
+            self._ordered[node] = count
+            self._members[node].virtual.line.post(AddJournals(count))
+
+    def _go_on(self) -> None:
+        if self.are_awaited:
+            return
+        if self._made < self._wanted:
+            self._order(self._list_mounted()[:1], self._wanted)
+            return
+        for node in self._waiting & self._members.keys():
+            self._members[node].virtual.line.post(AddJournals(0))
+        self._waiting.clear()

@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A client that is attached to a node's console (`ssi console`)."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from ssi.common.hostmessages import ConsoleSize
+from ssi.common.line import Line
+from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
+from ssi.host.cluster.supervisor.supervisor import Supervisor
+from ssi.host.uml.console import BEHIND
+
+
+async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> dict[str, Any]:
+    """Connect `client` with a node's console until the client leaves or the node dies."""
+    node = request.node
+    member = supervisor.find(node)
+    console = member.virtual.console
+    behind = 0
+
+    def show(data: bytes) -> None:
+        nonlocal behind
+        if behind + len(data) <= BEHIND:
+            behind += len(data)
+            client.post(ConsoleOutput(data))
+
+    async def listen() -> None:
+        nonlocal behind
+        async for message in client.messages():
+            if typed := ConsoleInput.match(message):
+                console.type(typed.data)
+            elif size := ConsoleSize.match(message):
+                member.virtual.line.post(size)
+            elif seen := ConsoleSeen.match(message):
+                behind = max(0, behind - seen.bytes)
+
+    if request.past and console.past:
+        show(console.past)
+    console.watchers.add(show)
+    listening = asyncio.create_task(listen())
+    lost = asyncio.create_task(
+        supervisor.changes.wait_for(lambda: supervisor.members.get(node) is not member)
+    )
+    try:
+        await asyncio.wait({listening, lost}, return_when=asyncio.FIRST_COMPLETED)
+        if listening.done():
+            listening.result()  # a malformed message is no detach
+        return {"lost": lost.done(), "reboots": member.going == "reboot"}
+    finally:
+        console.watchers.discard(show)
+        listening.cancel()
+        lost.cancel()

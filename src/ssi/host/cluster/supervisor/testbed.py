@@ -1,0 +1,172 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The supervisor's answers to testers and debuggers: faults, pauses, and ssid's tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import itertools
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+
+from ssi.common.errors import Busy, NodeLost, SsiError, TimedOut
+from ssi.common.hostmessages import Inject, ListTasks, NodeFaults, Reply
+from ssi.common.line import Line
+from ssi.common.tagged import Dispatcher, Tagged
+from ssi.common.wire import Message
+from ssi.host.cluster.faults import Injected, find_node
+from ssi.host.cluster.requests import Fault, Pause, Steer, Tasks
+from ssi.host.cluster.supervisor.member import Member
+from ssi.host.cluster.supervisor.pausing import DEBUGGER, SNAPSHOT, USER
+from ssi.host.cluster.supervisor.supervisor import Supervisor
+from ssi.host.net.faults import Faults
+from ssi.host.net.switch import Network
+
+logger = logging.getLogger(__name__)
+
+INJECT_S = 90.0
+"""A slow disk's last request may take a minute."""
+TASKS_S = 10.0
+
+
+class TestBed:
+    """Serves its share of the control socket's requests."""
+
+    def __init__(
+        self, supervisor: Supervisor, requests: Dispatcher[[Line], Awaitable[Message | None]]
+    ) -> None:
+        self._supervisor = supervisor
+        self._pausing = supervisor.pausing
+        self._network = Faults()
+        self._given: list[tuple[str | None, Sequence[str], Member | None]] = []
+        """The commands since the last healing, each with its block and the boot that it is for."""
+        self._injecting = asyncio.Lock()
+        self._serials = itertools.count(1)
+        self._replies: dict[tuple[int, int], Reply | None] = {}
+        """By node and serial number; None while the reply is awaited."""
+        self._steerer = ""
+        supervisor.dispatcher.on(Reply, self._on_reply)
+        requests.on(Fault, self._fault)
+        requests.on(Pause, self._pause)
+        requests.on(Steer, self._steer)
+        requests.on(Tasks, self._tasks)
+
+    @property
+    def injected(self) -> Injected:
+        """The faults in force. A node's own faults end with its boot."""
+        members = self._supervisor.members.values()
+        nodes = {one.number: one.faults for one in members if one.faults != NodeFaults()}
+        return Injected(self._network, nodes)
+
+    def _on_reply(self, reply: Reply, member: Member) -> None:
+        if (member.number, reply.serial) in self._replies:
+            self._replies[member.number, reply.serial] = reply
+            self._supervisor.changes.notify()
+
+    async def _order(self, member: Member, make: Callable[[int], Tagged], timeout_s: float) -> str:
+        """Send a node the order that `make` returns for a serial number; return the reply."""
+        self._pausing.refuse(unless=SNAPSHOT)
+        supervisor, node, serial = self._supervisor, member.number, next(self._serials)
+        self._replies[node, serial] = None
+        member.virtual.line.post(make(serial))
+        await supervisor.changes.wait_within(
+            timeout_s, lambda: bool(self._replies[node, serial]) or not supervisor.is_alive(member)
+        )
+        if reply := self._replies.pop((node, serial)):
+            if reply.failed:
+                raise SsiError(f"node{node}: {reply.text}")
+            return reply.text
+        if not supervisor.is_alive(member):
+            raise NodeLost(f"node{node} was lost during the request")
+        raise TimedOut(
+            f"node{node}: ssid has not answered in {timeout_s:.0f} s",
+            hint=f"if its event loop stands still, `ssi logs {node}` shows where",
+        )
+
+    async def _tasks(self, request: Tasks, _: Line) -> Message:
+        return {"text": await self._order(self._supervisor.find(request.node), ListTasks, TASKS_S)}
+
+    async def _fault(self, request: Fault, _: Line) -> Message:
+        async with self._injecting:
+            old = self.injected
+            try:
+                await self._obey(request)
+            finally:
+                now = self.injected
+                if now != old:
+                    logger.info("faults: %s", "; ".join(now.render()) or "none")
+                    self._supervisor.changes.notify()
+        return {"network": now.network.to_json(), "nodes": now.nodes, "faults": [*now.render()]}
+
+    async def _obey(self, request: Fault) -> None:
+        members, old = self._supervisor.members, self.injected
+        given = [
+            (block, words, member)
+            for block, words, member in self._given
+            if (not block or block != request.block) and members.get(find_node(words)) is member
+        ]
+        earlier = [["heal"], *(words for _, words, _ in given)] if request.block else []
+        await self._inject(
+            old, functools.reduce(Injected.after, [*earlier, *request.commands], old)
+        )
+        for words in request.commands:
+            if list(words) == ["heal"] and not request.block:
+                given.clear()
+            given.append((request.block, words, members.get(find_node(words))))
+        self._given = given
+
+    async def _inject(self, old: Injected, new: Injected) -> None:
+        supervisor = self._supervisor
+        changed = [supervisor.find(n) for n in {*old.nodes, *new.nodes} if old.of(n) != new.of(n)]
+        for member in changed:
+            faults = new.of(member.number)
+            if (faults.disk_fails or faults.disk_delay_ms) and not supervisor.spec.data_mib:
+                raise SsiError("the nodes have no data disks", hint="ssi start --data 1G")
+            if faults != NodeFaults() and not member.ready:
+                raise Busy(f"node{member.number} boots or leaves")
+        if new.network != old.network:
+            await supervisor.switch.apply(new.network, Network.TEST)
+            self._network = new.network
+        for member in changed:
+            before, member.faults = member.faults, new.of(member.number)
+            try:
+                await self._order(member, functools.partial(Inject, faults=member.faults), INJECT_S)
+            except TimedOut:
+                raise  # the node may still obey
+            except SsiError:
+                member.faults = before
+                raise
+
+    def _check_calm(self) -> None:
+        """Raise Busy if a pause would break a deadline of the host, or disturb another client."""
+        if self._steerer:
+            raise Busy(f"{self._steerer} is at work on the cluster")
+        if self._supervisor.is_changing:
+            raise Busy("a node boots or leaves", hint="try again in a moment")
+
+    async def _pause(self, request: Pause, _: Line) -> Message:
+        if request.paused:
+            self._check_calm()
+            await self._pausing.hold(USER)
+        else:
+            await self._pausing.release(USER)
+            self._pausing.refuse()
+        logger.info("the cluster %s", "is paused" if request.paused else "goes on")
+        return {}
+
+    async def _steer(self, request: Steer, line: Line) -> None:
+        self._check_calm()
+        if request.debugged:
+            self._pausing.refuse()
+        holder = self._steerer = DEBUGGER if request.debugged else SNAPSHOT
+        try:
+            await line.send({"is": "done"})
+            async for message in line.messages():
+                if message.get("paused"):
+                    await self._pausing.hold(holder, request.debugged or 0)
+                else:
+                    await self._pausing.release(holder)
+                await line.send({"is": "done"})
+        finally:
+            self._steerer = ""
+            await self._pausing.release(holder)

@@ -1,0 +1,33 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A client that is attached to a node's console."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from unittest.mock import Mock
+
+from ssi.common.changes import Changes
+from ssi.common.wire import Message
+from ssi.host.cluster.requests import Attach, ConsoleOutput, ConsoleSeen
+from ssi.host.cluster.supervisor.sessions import run_console
+from ssi.host.uml.console import BEHIND
+
+
+def test_output_resumes_when_a_slow_client_has_caught_up() -> None:
+    member = Mock()
+    member.virtual.console.watchers = set()
+    shown: list[ConsoleOutput] = []
+
+    async def read_late() -> AsyncIterator[Message]:
+        (show,) = member.virtual.console.watchers
+        for _ in range(3 * BEHIND // 4096):
+            show(bytes(4096))
+        assert sum(len(output.data) for output in shown) == BEHIND
+        yield ConsoleSeen(BEHIND).dump()
+        show(b"later")
+
+    supervisor = Mock(find=lambda _: member, members={1: member}, changes=Changes())
+    client = Mock(post=shown.append, messages=read_late)
+    asyncio.run(run_console(supervisor, Attach(1, past=False), client))
+    assert shown[-1].data == b"later"
