@@ -25,6 +25,7 @@ from ssi.common import addresses
 from ssi.host.build import cpio, native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.net.switch import Switch
+from ssi.host.uml.cmdline import KernelSpec, kernel_argv
 
 NODE_DEADLINE_S = 60
 TARGET = 0.8
@@ -71,25 +72,15 @@ async def running_node(
     bench: Bench, node: int, wire: str, *, peer: int = 0, prefix: Sequence[str] = (), fd: int = -1
 ) -> AsyncIterator[asyncio.subprocess.Process]:
     """Boot one node; its whole process group is gone afterwards."""
-    argv = [
-        *prefix,
-        os.fspath(bench.kernel),
-        "mem=128M",
-        f"umid=bench{os.getpid()}-{node}",
-        f"uml_dir={bench.directory}",
-        f"initrd={bench.initrd}",
-        "con=null",
-        "con0=null,fd:1",
-        "ssl=null",
-        "quiet",
-        "seccomp=on",
-        "noreboot",
-        "panic=-1",
-        wire,
-        f"node={node}",
-        f"peer={peer}",
-        f"seconds={bench.seconds}",
-    ]
+    kernel = KernelSpec(
+        kernel=bench.kernel,
+        memory_mib=128,
+        umid=f"bench{os.getpid()}-{node}",
+        uml_dir=bench.directory,
+        boot=[f"initrd={bench.initrd}"],
+        extra=[wire, f"node={node}", f"peer={peer}", f"seconds={bench.seconds}"],
+    )
+    argv = [*prefix, *kernel_argv(kernel)]
     process = await asyncio.create_subprocess_exec(
         *argv,
         stdin=asyncio.subprocess.DEVNULL,

@@ -30,14 +30,14 @@ from ssi.host.cluster.client.asking import connect
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.disk import copy_disk, make_blank
 from ssi.host.uml.activity import read_activity
-from ssi.host.uml.cmdline import DELAY_LOOP
+from ssi.host.uml.cmdline import DELAY_LOOP, KernelSpec, kernel_argv
 from ssi.host.uml.process import group_members
 from support.clusters import Cluster, Images
 
 PROMPT = b"login:"
 MOUNTED = b"bare-boot: mounted"
 DEADLINE_S = 120
-MEMORY = "mem=160M"  # as `ssi start` gives a node
+MEMORY_MIB = 160  # as `ssi start` gives a node
 ROWS = ("until the root is mounted", "until the login prompts", "CPU time of a node")
 
 
@@ -106,24 +106,21 @@ def _bare_kernel(
 ) -> Iterator[tuple[socket.socket, int]]:
     """Run the kernel; yields its console and its process group."""
     ours, theirs = socket.socketpair()
-    argv = [
-        os.fspath(images.kernel),
-        MEMORY,
-        "umid=bare",
-        f"uml_dir={directory}",
-        f"initrd={ramdisk}",
-        "rdinit=/sbin/bare-boot",
-        f"ubd0={directory / 'root.img'}",
-        f"ubd1={directory / 'swap'}",
-        "con=null",
-        f"con0=fd:{theirs.fileno()}",
-        "ssl=null",
-        "seccomp=on",
-        "panic=-1",
-        "noreboot",
-        "quiet",
-        DELAY_LOOP,
-    ]
+    kernel = KernelSpec(
+        kernel=images.kernel,
+        memory_mib=MEMORY_MIB,
+        umid="bare",
+        uml_dir=directory,
+        boot=[
+            f"initrd={ramdisk}",
+            "rdinit=/sbin/bare-boot",
+            f"ubd0={directory / 'root.img'}",
+            f"ubd1={directory / 'swap'}",
+        ],
+        console=f"fd:{theirs.fileno()}",
+        extra=[DELAY_LOOP],
+    )
+    argv = kernel_argv(kernel)
     with ours, (directory / "log").open("wb") as log:
         process = subprocess.Popen(
             argv,

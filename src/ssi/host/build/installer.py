@@ -18,6 +18,7 @@ from ssi.common.errors import BuildError
 from ssi.common.wire import Value
 from ssi.host.build.plan import full_disk, read_record
 from ssi.host.paths import is_plain
+from ssi.host.uml.cmdline import KernelSpec, kernel_argv
 from ssi.host.uml.links import Links
 from ssi.host.uml.notify import Kind, Notification, NotifySocket
 from ssi.host.uml.process import UmlProcess, become_subreaper
@@ -54,26 +55,22 @@ def installer_argv(spec: Installation, directory: Path) -> list[str]:
         f"ssi.journals={JOURNALS}",
         f"ssi.journal_mib={JOURNAL_MIB}",
     ]
-    return [
-        os.fspath(spec.kernel),
-        "mem=512M",
-        "umid=install",
-        f"uml_dir={directory}",
-        f"initrd={spec.ramdisk}",
-        "rdinit=/sbin/install-root",
-        f"ubd0={spec.disk}",
-        # r: tars are disks that are only read.
-        f"ubd1r={spec.software}",
-        "con=null",
-        "con0=null,fd:1",
-        "ssl=null",
-        f"mconsole=notify:{directory}/notify",
-        "seccomp=on",
-        "panic=-1",
-        "noreboot",
-        "quiet",
-        *(making if spec.userland else ()),
-    ]
+    kernel = KernelSpec(
+        kernel=spec.kernel,
+        memory_mib=512,
+        umid="install",
+        uml_dir=directory,
+        boot=[
+            f"initrd={spec.ramdisk}",
+            "rdinit=/sbin/install-root",
+            f"ubd0={spec.disk}",
+            # r: tars are disks that are only read.
+            f"ubd1r={spec.software}",
+        ],
+        notify=directory / "notify",
+        extra=making if spec.userland else (),
+    )
+    return kernel_argv(kernel)
 
 
 class Outcome:

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The command line of a virtual node: a pure function of its spec."""
+"""The command line of a UML kernel: a pure function of its spec."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from ssi.common.addresses import wire_argument
@@ -11,6 +12,49 @@ from ssi.common.wire import Value
 
 DELAY_LOOP = "lpj=30000000"
 """Spares the kernel 0.1 s of calibration: no driver of UML needs exact busy waits."""
+
+
+class KernelSpec(Value):
+    """The settings of any UML kernel: a node's, or one that works alone on a disk."""
+
+    kernel: Path
+    memory_mib: int
+    umid: str
+    """Unique in `uml_dir` for each run: with a stale name UML silently takes a random one."""
+    uml_dir: Path
+    boot: Sequence[str]
+    """The arguments that name the ramdisk, its init and the devices."""
+    console: str = "null,fd:1"
+    """A channel in UML's syntax, as each of the serial lines is."""
+    serial_lines: Sequence[str] = ()
+    notify: Path | None = None
+    guarded: bool = False
+    cpus: int = 1
+    turns: int | None = None
+    pauses: int | None = None
+    extra: Sequence[str] = ()
+
+
+def kernel_argv(spec: KernelSpec) -> list[str]:
+    """Return the command that starts the kernel."""
+    argv = [os.fspath(spec.kernel), f"mem={spec.memory_mib}M"]
+    if spec.cpus > 1:
+        argv.append(f"ncpus={spec.cpus}")
+    if spec.turns is not None:
+        argv.append(f"turns={spec.turns}")
+    if spec.pauses is not None:
+        argv.append(f"pauses={spec.pauses}")
+    argv += [f"umid={spec.umid}", f"uml_dir={spec.uml_dir}", *spec.boot]
+    argv += ["con=null", f"con0={spec.console}", "ssl=null"]
+    argv += [f"ssl{number}={channel}" for number, channel in enumerate(spec.serial_lines)]
+    if spec.notify:
+        argv.append(f"mconsole=notify:{spec.notify}")
+    # With seccomp a system call takes a fraction of the time that it takes with ptrace, but a
+    # process can reach all of its kernel's memory (arch/um/os-Linux/start_up.c).
+    argv.append("seccomp=off" if spec.guarded else "seccomp=on")
+    # A kernel that panics or reboots must end: the host and the other nodes wait for its death.
+    argv += ["panic=-1", "noreboot"]
+    return [*argv, "quiet", *spec.extra]
 
 
 class NodeSpec(Value):
@@ -51,36 +95,27 @@ class NodeWires(Value):
 
 def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
     """Return the command that starts the node."""
-    return [
-        os.fspath(spec.kernel),
-        f"mem={spec.memory_mib}M",
-        *[f"ncpus={spec.cpus}"] * (spec.cpus > 1),
-        *[f"turns={spec.turns}"] * (spec.turns is not None),
-        *[f"pauses={spec.pauses}"] * (spec.pauses is not None),
-        # Unique for each run: with a stale name UML silently takes a random one.
-        f"umid={spec.umid}",
-        f"uml_dir={spec.uml_dir}",
-        f"initrd={spec.ramdisk}",
+    boot = [f"initrd={spec.ramdisk}"]
+    if spec.root:
         # c: several nodes write to the disk; DLM coordinates their writes.
-        *([f"ubd0c={spec.root}"] if spec.root else []),
-        f"ubd1={spec.swap}",
-        *([f"ubd2={spec.data}", "ssi.data=/dev/ubdc"] if spec.data else []),
-        wire_argument(spec.node, wires.network),
-        "con=null",
-        "con0=" + ",".join(f"fd:{end}" for end in wires.console),
-        "ssl=null",
-        f"ssl0=fd:{wires.line}",
-        f"ssl1=fd:{wires.fence}",
-        f"ssl2=fd:{wires.streams}",
-        f"mconsole=notify:{wires.notify}",
-        # With seccomp a system call takes a fraction of the time that it takes with ptrace, but a
-        # process can reach all of its kernel's memory (arch/um/os-Linux/start_up.c).
-        "seccomp=off" if spec.guarded else "seccomp=on",
-        # A node that panics or reboots must end: the other nodes wait for its death.
-        "panic=-1",
-        "noreboot",
-        "quiet",
-        DELAY_LOOP,
-        f"ssi.node={spec.node}",
-        *spec.extra,
-    ]
+        boot.append(f"ubd0c={spec.root}")
+    boot.append(f"ubd1={spec.swap}")
+    if spec.data:
+        boot += [f"ubd2={spec.data}", "ssi.data=/dev/ubdc"]
+    boot.append(wire_argument(spec.node, wires.network))
+    kernel = KernelSpec(
+        kernel=spec.kernel,
+        memory_mib=spec.memory_mib,
+        umid=spec.umid,
+        uml_dir=spec.uml_dir,
+        boot=boot,
+        console=",".join(f"fd:{end}" for end in wires.console),
+        serial_lines=[f"fd:{end}" for end in (wires.line, wires.fence, wires.streams)],
+        notify=wires.notify,
+        guarded=spec.guarded,
+        cpus=spec.cpus,
+        turns=spec.turns,
+        pauses=spec.pauses,
+        extra=[DELAY_LOOP, f"ssi.node={spec.node}", *spec.extra],
+    )
+    return kernel_argv(kernel)

@@ -21,7 +21,7 @@ from ssi.host.build.artifacts import find_artifacts
 from ssi.host.cluster.disks.fsck import Finding, judge
 from ssi.host.cluster.disks.kept import stopped
 from ssi.host.cluster.spec import ClusterPlace
-from ssi.host.uml.cmdline import DELAY_LOOP
+from ssi.host.uml.cmdline import DELAY_LOOP, KernelSpec, kernel_argv
 from ssi.host.uml.process import UmlProcess, become_subreaper
 
 MOUNT = "mount -t gfs2 -o noatime,lockproto=lock_nolock,acl /dev/ubda /sysroot"
@@ -70,25 +70,22 @@ def _run_script(
             (links / name).symlink_to(path)
         overlay = {"ubd0": f"{links}/writes,"} if dry else {}
         said, errors = (stack.enter_context(tempfile.TemporaryFile(dir=place.state)) for _ in "12")
-        argv = [
-            os.fspath(kernel),
-            f"mem={512 + (place.root.stat().st_size >> 31)}M",
-            "umid=alone",
-            f"uml_dir={links}",
-            "rdinit=/sbin/maintain-root",
-            *(f"{name}={overlay.get(name, '')}{links / name}" for name in files),
-            "con=null",
-            "con0=null,fd:1",
-            "ssl=null",
-            f"ssl0=null,fd:{said.fileno()}",
-            f"ssl1=null,fd:{errors.fileno()}",
+        spec = place.read_spec()
+        alone = KernelSpec(
+            kernel=kernel,
+            memory_mib=512 + (place.root.stat().st_size >> 31),
+            umid="alone",
+            uml_dir=links,
+            boot=[
+                "rdinit=/sbin/maintain-root",
+                *(f"{name}={overlay.get(name, '')}{links / name}" for name in files),
+            ],
+            serial_lines=[f"null,fd:{said.fileno()}", f"null,fd:{errors.fileno()}"],
             # The root's own programs may run, and the cluster may be a guarded one.
-            "seccomp=off" if (spec := place.read_spec()) and spec.guarded else "seccomp=on",
-            "panic=-1",
-            "noreboot",
-            "quiet",
-            DELAY_LOOP,
-        ]
+            guarded=spec is not None and spec.guarded,
+            extra=[DELAY_LOOP],
+        )
+        argv = kernel_argv(alone)
         with log.open("wb") as file:
             asyncio.run(_run_kernel(argv, (lock, said.fileno(), errors.fileno()), file))
         for source, fd in (said, output), (errors, 2):
