@@ -160,7 +160,8 @@ def install_probes(cluster: Cluster) -> None:
 
 def measure(cluster: Cluster, probe: Probe) -> float:
     """Run a probe on node 1; return its figure."""
-    path = f"{'/sysroot' * probe.outside}{DIRECTORY}/probes.py"
+    root = "/sysroot" if probe.outside else ""
+    path = f"{root}{DIRECTORY}/probes.py"
     argv = "python3", path, str(probe.node), *probe.words.split()
     done = cluster.try_run(1, *argv, ramdisk=probe.outside, timeout_s=60)
     if done.status:

@@ -65,7 +65,8 @@ def rate(size: int, *steps: Callable[[], object]) -> float:
 @contextlib.contextmanager
 def partner(serve: Callable[..., None], *words: str) -> Iterator[tuple[int, int]]:
     """Run `serve` on NODE; yield the partner's output and input once it is ready."""
-    argv = [*["onnode", NODE] * (NODE != "1"), sys.executable, __file__, NODE, serve.__name__]
+    onnode = ["onnode", NODE] if NODE != "1" else []
+    argv = [*onnode, sys.executable, __file__, NODE, serve.__name__]
     with subprocess.Popen([*argv, *words], stdin=-1, stdout=-1, bufsize=0) as process:
         assert process.stdin
         assert process.stdout
@@ -301,7 +302,7 @@ class Objects:
         elif kind == "mq":
             check(libc.mq_send(self.queue, WORD, long(len(WORD)), 0))
         else:
-            self.semop(number, 1, UNDO * (kind == "undo"))
+            self.semop(number, 1, UNDO if kind == "undo" else 0)
 
     def take(self, kind: str, number: int) -> None:
         if kind == "msg":
@@ -309,7 +310,7 @@ class Objects:
         elif kind == "mq":
             check(libc.mq_receive(self.queue, buffer, long(len(buffer)), None))
         else:
-            self.semop(number, -1, UNDO * (kind == "undo"))
+            self.semop(number, -1, UNDO if kind == "undo" else 0)
 
     def remove(self) -> None:
         check(libc.semctl(self.set, 0, 0, 0))

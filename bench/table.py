@@ -85,9 +85,10 @@ def describe_run() -> str:
     cpus = Path("/proc/cpuinfo").read_text()
     model = re.findall(r"^model name\s*: (.*)", cpus, re.MULTILINE)[0]
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    machine = "virtual machine" if " hypervisor" in cpus else "machine"
     return (
         f"{time.strftime('%Y-%m-%d %H:%M UTC', time.gmtime())}, commit {commit}, on a "
-        f"{'virtual ' * (' hypervisor' in cpus)}machine with {len(os.sched_getaffinity(0))} cores "
+        f"{machine} with {len(os.sched_getaffinity(0))} cores "
         f"({model}), {memory:.0f} GiB and {platform.freedesktop_os_release()['PRETTY_NAME']}; "
         f"load {os.getloadavg()[0]:.1f} at the start"
     )
@@ -137,7 +138,7 @@ def render(results: Mapping[str, Result]) -> str:
     for name, result in results.items():
         for row in result.rows:
             ours, theirs = (f"{format_figure(one)} {row.unit}" for one in (row.ours, row.theirs))
-            bench = f"`{name}`{', failed' * bool(result.failure)}"
+            bench = f"`{name}`, failed" if result.failure else f"`{name}`"
             cells = row.what, ours, row.baseline, theirs, format_figure(row.ratio), bench
             lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines) + "\n"

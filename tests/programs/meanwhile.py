@@ -315,7 +315,7 @@ def killed_in_dump(caller):
 
     def steps():
         # The plugin makes a large process fork the keeper of its memory.
-        memory = b"x" * (16 << 20) * (caller == "plugin")
+        memory = b"x" * (16 << 20) if caller == "plugin" else b""
         threading.Thread(target=time.sleep, args=(1000,)).start()
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
         yield len(memory)

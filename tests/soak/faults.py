@@ -29,7 +29,9 @@ def cause(cluster: Cluster, step: Step) -> Operation | None:
             _pause(cluster, node, 2 + 8 * step.strength)
         case "partition":
             change_network(cluster, "partition", str(node))
-            wait_for_none(lambda: [f"node{node}"] * (node in cluster.status()), "a split has ended")
+            wait_for_none(
+                lambda: [f"node{node}"] if node in cluster.status() else [], "a split has ended"
+            )
         case "loss":
             other = NODES[node % len(NODES)]
             change_network(cluster, "drop", str(node), str(other), f"{1 + 4 * step.strength:.0f}%")
@@ -60,7 +62,7 @@ def _kill(cluster: Cluster, node: int, daemon: str) -> None:
 
     (pid,) = find()
     run_in_ramdisk(cluster, node, f"kill -9 {pid}")
-    wait_for_none(lambda: [f"node{node}"] * (find() in ([], [pid])), f"a new {daemon} runs")
+    wait_for_none(lambda: [f"node{node}"] if find() in ([], [pid]) else [], f"a new {daemon} runs")
 
 
 def _pause(cluster: Cluster, node: int, for_s: float) -> None:

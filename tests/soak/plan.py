@@ -57,5 +57,6 @@ def plan_rounds(seed: int, disks: int) -> Iterator[tuple[Step, ...]]:
             steps = [draw(kind, chance.uniform(2, 8))]
             while kind in paired and len(steps) == 1:
                 second = draw(chance.choice(KINDS), steps[0].after_s + chance.uniform(0, 4))
-                steps += [second] * is_survivable(steps[0], second, disks)
+                if is_survivable(steps[0], second, disks):
+                    steps.append(second)
             yield tuple(steps)

@@ -167,7 +167,8 @@ class Cluster(testing.Cluster):
                 stack.callback(job.hang_up)
                 job.write(given or b"", close=True)
                 return Result(job.wait(timeout_s), job.stdout, job.stderr)
-        words = ("exec", "-c", str(self.number), *["--ramdisk"] * ramdisk, str(node), "--", *argv)
+        options = ["--ramdisk"] if ramdisk else []
+        words = ("exec", "-c", str(self.number), *options, str(node), "--", *argv)
         return self.ssi.try_(*words, given=given, timeout_s=timeout_s)
 
     def run(self, node: int, *argv: str, given: bytes | None = None) -> str:

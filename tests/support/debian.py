@@ -176,7 +176,7 @@ def make_disk(kind="ssi"):
         if kind == "san":
             inside(tree, f"apt-get update; DEBIAN_FRONTEND=noninteractive apt-get install -y {SAN}")
             inside(tree, "apt-get distclean")
-        install(tree, *work.glob("ssi_*.deb"), *[kernel.path] * (not stock))
+        install(tree, *work.glob("ssi_*.deb"), *([] if stock else [kernel.path]))
         if stock:
             run("tar", "-xf", kernel.path, "-C", tree)
             inside(tree, f"depmod {version}")

@@ -133,9 +133,12 @@ def _build_for_machines(args: argparse.Namespace) -> list[BuildStatus]:
         if args.machine and (args.source or args.default_source):
             remember_source(MACHINE, args.source)
     stale = explain_stale(artifact) or ""
+    paths = [artifact.path]
+    if args.machine:
+        paths.append(headers_of(artifact.path))
     return [
         BuildStatus(path.stem, str(path), stale, path.stat().st_size if path.exists() else 0)
-        for path in [artifact.path] + [headers_of(artifact.path)] * args.machine
+        for path in paths
     ]
 
 

@@ -33,7 +33,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _print_checks(checks: list[Check], *, shipped: bool) -> None:
     for need, head in (HEADS | {"build": FOR_DEBIAN} if shipped else HEADS).items():
         if group := [one for one in checks if one.need == need]:
-            print_line("\n" * (need != "run") + head)
+            print_line(head if need == "run" else f"\n{head}")
         for one in group:
             remedy = one.remedy and f" → {one.remedy}"
             print_line(f"{one.state:8}  {one.name:22}  {one.found}{remedy}")

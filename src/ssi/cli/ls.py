@@ -78,10 +78,9 @@ def run(args: argparse.Namespace) -> int:
     elif not stopped:
         print_line("No clusters have been found")
     if stopped:
-        print_line(
-            "\n" * bool(clusters)
-            + "These clusters are stopped; `ssi start --again -c ID` starts one:"
-        )
+        if clusters:
+            print_line("")
+        print_line("These clusters are stopped; `ssi start --again -c ID` starts one:")
         _print_stopped(stopped)
     return 0
 
@@ -105,7 +104,7 @@ def _print_running(clusters: list[dict[str, Any]], *, verbose: bool) -> None:
     if verbose:
         print_line("")
         is_spread = any(n.get("host", MAIN) != MAIN for one in clusters for n in one["nodes"])
-        headings = *NODE_HEADINGS, *["Host"] * is_spread, "Trouble"
+        headings = *NODE_HEADINGS, *(["Host"] if is_spread else []), "Trouble"
         print_table(headings, _list_nodes(clusters, hosts=is_spread))
         if published := _list_published(clusters):
             print_line("")
@@ -137,7 +136,7 @@ def _list_nodes(clusters: list[dict[str, Any]], *, hosts: bool) -> list[tuple[ob
             f"{node['view']}: {fold_nodes(node['members'])}",
             "*" if node["init_node"] == node["node"] else "",
             node["pid"],
-            *[node.get("host", MAIN)] * hosts,
+            *([node.get("host", MAIN)] if hosts else []),
             node["trouble"],
         )
         for cluster in clusters

@@ -33,7 +33,9 @@ def _become(*argv: str) -> NoReturn:
 def run_by_ssh(host: str, arguments: Sequence[str], args: argparse.Namespace) -> NoReturn:
     """Run the verb on a node of another cluster."""
     has_terminal = arguments[0] == "console" or getattr(args, "terminal", False)
-    options = ["-t"] * has_terminal + ["-n"] * getattr(args, "no_input", False)
+    options = ["-t"] if has_terminal else []
+    if getattr(args, "no_input", False):
+        options.append("-n")
     _become("ssh", *options, "--", host, shlex.join(["ssi", *arguments]))
 
 

@@ -44,7 +44,8 @@ def _build(project: Project, request: StartRequest, target: Path) -> None:
         "-r",
         str(request.root),
     ]
-    options += ["--guarded"] * spec.guarded
+    if spec.guarded:
+        options.append("--guarded")
     memory, volumes = max(MEMORY_MIB, spec.memory_mib), project.options["volume"]
     proxies = read_proxies()
     if proxies.note:

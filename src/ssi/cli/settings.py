@@ -51,7 +51,10 @@ def render_settings(spec: ClusterSpec) -> str:
     for name, value in _list_options(spec).items():
         if value and value != usual.get(name):
             for one in value if isinstance(value, list) else [value]:
-                words += [f"--{name}"] * (name != "nodes") + [str(one)] * (one is not True)
+                if name != "nodes":
+                    words.append(f"--{name}")
+                if one is not True:
+                    words.append(str(one))
     return shlex.join(words)
 
 

@@ -64,7 +64,10 @@ def _restore(args: argparse.Namespace, place: ClusterPlace) -> int:
         return 0
     start.add_arguments(parser := argparse.ArgumentParser())
     words = ["--again", "--no-file", f"--cluster={place.id}", f"--owner={status.get('owner', 0)}"]
-    failed = start.run(parser.parse_args([*words, "--console=none", *["--json"] * args.json]))
+    words.append("--console=none")
+    if args.json:
+        words.append("--json")
+    failed = start.run(parser.parse_args(words))
     return failed or _repeat_additions(place, status)
 
 
@@ -113,6 +116,7 @@ def _list(args: argparse.Namespace, place: ClusterPlace) -> int:
 def run(args: argparse.Namespace) -> int:
     """Carry out the action."""
     if (args.action == "ls") != (args.name is None):
-        raise UsageError(f"say `ssi snapshot {args.action}{' NAME' * (args.name is None)}`")
+        usage = f"{args.action} NAME" if args.name is None else args.action
+        raise UsageError(f"say `ssi snapshot {usage}`")
     actions = {"save": _save, "restore": _restore, "rm": _remove, "ls": _list}
     return actions[args.action](args, choose_kept(args.cluster))

@@ -176,7 +176,7 @@ def _build_images(*, needs_root: bool) -> None:
     time = "ten minutes" if "kernel" in stale and not is_supplied else "a minute"
     talk(f"The first start of this version makes the images, which takes about {time}.")
     with building() as report:
-        build_named([*OWN, *["root"] * with_debian], BuildOptions(), report)
+        build_named([*OWN, "root"] if with_debian else list(OWN), BuildOptions(), report)
 
 
 def _choose_root(args: argparse.Namespace, config: Config, project: Project | None) -> Path:

@@ -121,7 +121,12 @@ class Arbiter:
     def standing_orders(self, node: int) -> list[Order]:
         """Return the orders that `node` has received so far, for a restarted ssid."""
         known = self._nodes.get(node, NodeState())
-        return [Order.VOTE] * known.votes + [Order.ADMIT] * known.admitted
+        orders = []
+        if known.votes:
+            orders.append(Order.VOTE)
+        if known.admitted:
+            orders.append(Order.ADMIT)
+        return orders
 
     @property
     def voters(self) -> frozenset[int]:

@@ -25,7 +25,7 @@ class Volume(Value):
     read_only: bool = False
 
     def __str__(self) -> str:
-        return f"{self.source}:{self.target}{':ro' * self.read_only}"
+        return f"{self.source}:{self.target}{':ro' if self.read_only else ''}"
 
 
 def parse_volume(text: str, base: Path = Path()) -> Volume:

@@ -95,10 +95,10 @@ def summarize(picture: Picture) -> str:
     up, count = len(picture.members), len(picture.sample.processes)
     free = picture.history.points[-1].free if picture.history.points else 0
     is_known = any(one.usage and one.usage.root_total_kib for one in picture.sample.nodes)
-    return (
-        f"view {picture.sample.view}, {up} node{'s' * (up != 1)} up, "
-        f"{count} process{'es' * (count != 1)}"
-    ) + f", root {render_bytes(free)} free" * is_known
+    nodes = "node" if up == 1 else "nodes"
+    processes = "process" if count == 1 else "processes"
+    summary = f"view {picture.sample.view}, {up} {nodes} up, {count} {processes}"
+    return f"{summary}, root {render_bytes(free)} free" if is_known else summary
 
 
 def explain_recovery(picture: Picture) -> str:

@@ -70,7 +70,10 @@ def _read_module(path: Path) -> bytes:
 def _list_modules(machine: Machine, kernel: str) -> Iterator[cpio.Entry]:
     names: tuple[str, ...] = MODULES if machine.charter.disk else (*MODULES, *MIRROR_MODULES)
     for stack in machine.stack, *([machine.outside.stack] if machine.outside else ()):
-        names += ("bonding",) * bool(stack.members) + ("8021q",) * bool(stack.vlan)
+        if stack.members:
+            names += ("bonding",)
+        if stack.vlan:
+            names += ("8021q",)
     files = {f"{n:03}-{path.stem}.ko": path for n, path in enumerate(_find_modules(kernel, *names))}
     if softdog := _find_modules(kernel, "softdog"):
         files["last/softdog.ko"] = softdog[-1]

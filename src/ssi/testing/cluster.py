@@ -75,7 +75,7 @@ class Cluster:
             data = DATA
         given = [("memory", memory), ("data", data), ("file", file)]
         given += [*(("volume", one) for one in volumes), *(("publish", one) for one in ports)]
-        self._words = [str(nodes)] * (nodes is not None)
+        self._words = [] if nodes is None else [str(nodes)]
         self._words += [f"--{name}={value}" for name, value in given if value is not None]
         self._words += options
         self._waits = wait

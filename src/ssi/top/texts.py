@@ -101,7 +101,8 @@ def _render_tile(row: NodeRow) -> Markup:
 def render_heads(choice: Choice) -> Markup:
     """Return the heads of the processes' columns; * marks the column that sorts."""
     names = "PID", "NODE", "HOME", "USER", "S", "CPU", "MEMORY", "COMMAND"
-    heads = _PROCESS.format(*(name + "*" * (name == choice.order.upper()) for name in names))
+    marked = [f"{name}*" if name == choice.order.upper() else name for name in names]
+    heads = _PROCESS.format(*marked)
     return "head", heads + (f"  (filter: {choice.search})" if choice.search else "")
 
 
@@ -114,7 +115,7 @@ def render_process(row: ProcessRow) -> Markup:
         one.node,
         one.home,
         row.user,
-        one.state + "P" * one.pinned,
+        f"{one.state}P" if one.pinned else one.state,
         f"{one.cpu}%",
         row.memory,
         branch + one.command,

@@ -109,7 +109,9 @@ def signal_group(worker: Worker) -> None:
     (round_ := SHARED / f"group.{worker.node}.{time.time_ns()}").touch()
     wait = f"while [ -e {round_} ] && [ ! -e {END} ]; do sleep 3; done"
     member = f"sh -c '{wait} {output} & echo $!'"
-    script = f"onnode {a} {member}; onnode {b} {member}; echo $${'; exec cat' * has_leader}"
+    script = f"onnode {a} {member}; onnode {b} {member}; echo $$"
+    if has_leader:
+        script += "; exec cat"
     worker.step(script)
     with job("sh", "-ec", script) as (leader, _, out):
         members = read_pids(out, 3)[:2]
@@ -117,7 +119,7 @@ def signal_group(worker: Worker) -> None:
             expect(leader.wait(), 0)
         worker.run(f"onnode {c} kill -TERM -- -{leader.pid}")
         worker.step(f"wait for the end of {members}")
-        expect(leader.wait(), -signal.SIGTERM * has_leader)
+        expect(leader.wait(), -signal.SIGTERM if has_leader else 0)
         while any(map(_exists, members)):
             time.sleep(1)
 

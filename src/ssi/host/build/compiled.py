@@ -227,7 +227,7 @@ def compile_products(directory: Path, more: tuple[str, ...] = ()) -> dict[str, P
     portable = _link_portably(directory)
     for product in PRODUCTS:
         target = directory / Path(product.name).name
-        flags = (*product.flags, *portable * product.is_portable, *ONLY_USED, *more)
+        flags = (*product.flags, *(portable if product.is_portable else ()), *ONLY_USED, *more)
         compiler = native.find_quick_compiler() if product.is_quick else "cc"
         native.compile_program(product.sources, target, flags, compiler=compiler)
         files[product.name] = target

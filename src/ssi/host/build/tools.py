@@ -147,7 +147,7 @@ def _copy_program(source: Path) -> None:
     )
     target.chmod(0o755)
     # RPATH wins over a user's LD_LIBRARY_PATH. ssid sets that variable for CRIU.
-    kind = ["--force-rpath"] * (source.name != "criu")
+    kind = [] if source.name == "criu" else ["--force-rpath"]
     call("patchelf", *kind, "--set-rpath", str(LIB), str(target))
 
 

@@ -62,7 +62,8 @@ class Cpus:
     def _set_turn(self) -> None:
         # A node's CPU must not wait for a turn while another spins for its lock.
         is_crowded = self._each == 1 and len(self._nodes) > max(FEW, len(self._all))
-        os.pwrite(self.turns, (TURN_NS * is_crowded).to_bytes(4, "little"), 0)
+        turn_ns = TURN_NS if is_crowded else 0
+        os.pwrite(self.turns, turn_ns.to_bytes(4, "little"), 0)
 
     @contextlib.contextmanager
     def binding(self, node: int, group: int, *servers: int) -> Iterator[None]:

@@ -36,7 +36,7 @@ def _list_options(volume: Volume, number: int) -> list[str]:
         "--no-announce-submounts",
         "--xattr",  # for the owners: uml-virtiofs-owners.patch
         "--log-level=error",
-        *["--readonly"] * volume.read_only,
+        *(["--readonly"] if volume.read_only else []),
     ]
     for kind, own in ("uid", os.getuid()), ("gid", os.getgid()):
         maps = f"squash-guest:0:{own}:{2**32 - 1}", f"host:{own}:0:1"

@@ -247,4 +247,4 @@ def test_a_failing_passt_on_demand_is_logged_only_if_it_was_needed(
                 assert await wait_until(lambda: "no namespaces" in caplog.text, timeout_s=10)
 
     asyncio.run(run())
-    assert looked == ["passt"] * sends
+    assert looked == (["passt"] if sends else [])

@@ -65,10 +65,10 @@ def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0
             f"{what} {path}: {error.strerror}", hint="make the images with `ssi build all`"
         ) from error
     if not start.startswith(magics):
-        more = ", or a root of an archive with `ssi build root --from`" * (GFS2_MAGIC in magics)
-        raise SsiError(
-            f"{path} is not a {what}", hint=f"make the images with `ssi build all`{more}"
-        )
+        hint = "make the images with `ssi build all`"
+        if GFS2_MAGIC in magics:
+            hint += ", or a root of an archive with `ssi build root --from`"
+        raise SsiError(f"{path} is not a {what}", hint=hint)
 
 
 def check_images(request: StartRequest) -> None:

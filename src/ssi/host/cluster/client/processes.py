@@ -63,7 +63,8 @@ def list_processes(
     With `everything`, include each node's kernel threads and daemons.
     """
     nodes = list_ready(place)
-    tables, passwd = asyncio.run(_collect(place, nodes, [*TABLE, *["--all"] * everything]))
+    argv = [*TABLE, "--all"] if everything else list(TABLE)
+    tables, passwd = asyncio.run(_collect(place, nodes, argv))
     names = parse_users(passwd) if isinstance(passwd, bytes) else {}
     found: list[Process] = []
     silent: dict[int, str] = {}

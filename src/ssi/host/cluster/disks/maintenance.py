@@ -101,7 +101,7 @@ def run_inside(place: ClusterPlace, node: int, argv: Sequence[str], output: int)
     """Run a program of the root, with the data disk of `node`; return its status."""
     with stopped(place) as lock:
         more = {"ubd2": place.data(node)} if place.data(node).exists() else {}
-        data = ["mount -t ext4 /dev/ubdc /sysroot/data"] * len(more)
+        data = ["mount -t ext4 /dev/ubdc /sysroot/data"] if more else []
         inside = ["unshare", "--root=/sysroot", "--wd=/root", "env", "LANG=C.UTF-8", *argv]
         script = "\n".join([MOUNT, *data, shlex.join(inside)])
         return _run_script(place, lock, script, output=output, more=more)

@@ -288,10 +288,11 @@ class Control:
         troubles = {
             node: self._supervisor.explain_trouble(member) for node, member in members.items()
         }
+        of_interconnect = render_faults(faults) if faults != Faults() else []
         return {
             "phases": {node: member.phase for node, member in members.items()},
             "troubles": lost | {node: trouble for node, trouble in troubles.items() if trouble},
-            "faults": [*render_faults(faults) * (faults != Faults()), *injected.render()],
+            "faults": [*of_interconnect, *injected.render()],
             "networks": {"interconnect": faults.to_json(), "test": injected.network.to_json()},
             "paused": self._supervisor.pausing.explain(),
             "hosts": self._supervisor.hosts.list_names(),
