@@ -16,6 +16,7 @@ from ssi.common.errors import SsiError
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import list_kept, list_running
+from ssi.host.scripts import read_script
 
 SHELLS = ("bash", "zsh")
 MANUAL = "man"
@@ -67,25 +68,6 @@ COMPLETED = {
 }
 """The completer of each argument, by verb and argparse's `dest`."""
 
-BASH = """
-_ssi() {
-  local i ssi=${COMP_WORDS[0]}
-  for ((i = 1; i < COMP_CWORD; i++)); do
-    # The remaining words are a command for the node, of which this host knows nothing.
-    if [[ ${COMP_WORDS[i]} == -- ]]; then return 0; fi
-  done
-  case ${ssi##*/} in
-    ssi-*)
-      COMP_WORDS=(ssi "${ssi##*/ssi-}" "${COMP_WORDS[@]:1}")
-      COMP_CWORD=$((COMP_CWORD + 1))
-      ssi=${ssi%-*}
-      ;;
-  esac
-  _shtab_ssi
-}
-complete -F _ssi ssi ssi-start ssi-add ssi-rm ssi-stop ssi-ls
-"""
-
 BASH_NAMES = """\
 _ssi_NAMES() { compgen -W "$("${ssi:-ssi}" completion NAMES 2>/dev/null)" -- "$1"; }
 """
@@ -132,7 +114,8 @@ def render_script(shell: str) -> str:
     script = str(shtab.complete(parser, shell, preamble=preamble))
     if shell == "bash":
         # shtab's last line completes file names where there is nothing to complete.
-        script = script[: script.rindex("complete -o bashdefault")] + BASH
+        script = script[: script.rindex("complete -o bashdefault")]
+        script += read_script(__file__, "completion.bash")
     return script
 
 

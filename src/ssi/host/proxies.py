@@ -9,18 +9,14 @@ from collections.abc import Iterable, Mapping
 
 from ssi.common.wire import Value
 from ssi.host.build.mirrors import read_acquire_options
+from ssi.host.scripts import read_script
 
 VARIABLES = frozenset({"http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy"})
 OWN = "localhost,127.0.0.1,node1"
 
 LOOPBACK = re.compile(r"(\w+://)?([^/]*@)?(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1])([:/]|$)", re.I)
 
-# A proxy may have a password, which must not reach the root's disk.
-PROLOGUE = """
-export APT_CONFIG=$(mktemp -p /dev)
-trap 'rm $APT_CONFIG' EXIT
-printf %s "$SSI_APT_SETTINGS" >$APT_CONFIG
-"""
+PROLOGUE = read_script(__file__, "proxies.sh")
 """The start of a script that has `Proxies.environment`."""
 
 

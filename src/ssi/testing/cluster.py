@@ -18,22 +18,13 @@ from ssi.host.cluster.client.direct import talking
 from ssi.host.cluster.requests import Discard, Disown, Fault, Remove, Request, Status
 from ssi.host.disk import try_lock
 from ssi.host.paths import cache_dir, state_dir
+from ssi.host.scripts import read_script
 from ssi.testing.command import run_ssi
 from ssi.testing.job import Job, render_tail
 from ssi.testing.node import Node
 from ssi.testing.waiting import wait_until
 
 DATA = "1G"
-
-
-# Some packages need a directory that the root leaves out.
-_INSTALL = """
-command -v apt-get >/dev/null || { echo "this root has no apt: use a set-up script" >&2; exit 1; }
-export DEBIAN_FRONTEND=noninteractive
-mkdir -p /usr/share/man/man1
-apt-get -qq update
-apt-get -qq --no-install-recommends -o Dpkg::Options::=--force-confold install -- "$@"
-"""
 
 
 def _number(node: Node | int) -> int:
@@ -194,7 +185,8 @@ class Cluster:
         from ssi.host.proxies import PROLOGUE, read_proxies  # noqa: PLC0415 - as above
 
         proxies = read_proxies()
-        argv = "sh", "-ec", PROLOGUE + _INSTALL, "install", *packages
+        script = PROLOGUE + read_script(__file__, "install.sh")
+        argv = "sh", "-ec", script, "install", *packages
         node = node or self.node(min(self.status()))
         environment = {**proxies.environment, "SSI_PROC": ""}
         done = node.run(*argv, env=environment, timeout=None, check=False)
