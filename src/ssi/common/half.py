@@ -25,9 +25,10 @@ CREATE = (
 """mdadm's options for a new mirror. With format 1.0 each half is also a plain file system."""
 
 _BLOCK = 4096
-_MAGIC = 0xA92B4EFC
+MD_SB_MAGIC = 0xA92B4EFC
 _HEAD = struct.Struct("<I4xI148xI36xQ12xI32x")  # linux/raid/md_p.h
-_RECOVERING, _BAD_BLOCKS = 2, 8
+MD_FEATURE_RECOVERY_OFFSET = 2
+MD_FEATURE_BAD_BLOCKS = 8
 
 
 @dataclasses.dataclass(frozen=True, order=True, slots=True)
@@ -50,10 +51,10 @@ def read_half(path: Path) -> Half:
         os.posix_fadvise(disk.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # md bypasses the cache
         block = os.pread(disk.fileno(), _BLOCK, place)
     magic, features, number, events, count = _HEAD.unpack_from(block)
-    if magic != _MAGIC:
+    if magic != MD_SB_MAGIC:
         return Half(blank=True)
     roles = memoryview(block)[_HEAD.size :].cast("H")[:count]
     active = [device for device, role in enumerate(roles) if role < len(STORAGE_NODES)]
-    in_sync = number in active and not features & _RECOVERING
+    in_sync = number in active and not features & MD_FEATURE_RECOVERY_OFFSET
     alone = in_sync and len(active) == 1
-    return Half(in_sync, events, alone, intact=not features & _BAD_BLOCKS)
+    return Half(in_sync, events, alone, intact=not features & MD_FEATURE_BAD_BLOCKS)

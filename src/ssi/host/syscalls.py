@@ -7,8 +7,10 @@ import ctypes
 import errno
 import os
 
-SYS_RENAMEAT2, SYS_MEMFD_CREATE, SYS_PIDFD_OPEN = 316, 319, 434
-"""The numbers of x86_64."""
+# The numbers of x86_64.
+SYS_RENAMEAT2 = 316
+SYS_MEMFD_CREATE = 319
+SYS_PIDFD_OPEN = 434
 
 AT_FDCWD = -100
 MFD_CLOEXEC = 1

@@ -10,7 +10,7 @@ from ssi.common.addresses import GATEWAY, GATEWAY_MAC, node_address, node_mac, p
 
 _IP = struct.Struct(">BxH4xBBH4s4s")
 _UDP = struct.Struct(">HHHxx")
-_IP_TYPE = b"\x08\x00"
+ETH_P_IP = 0x0800
 _VERSION_AND_LENGTH = 0x45
 _TTL = 1
 
@@ -22,4 +22,4 @@ def render_datagram(node: int, port: int, data: bytes) -> bytes:
     addresses = pack(GATEWAY), pack(node_address(node))
     checksum = -int.from_bytes(_IP.pack(*fields, 0, *addresses)) % 0xFFFF
     macs = bytes.fromhex((node_mac(node) + GATEWAY_MAC).replace(":", ""))
-    return macs + _IP_TYPE + _IP.pack(*fields, checksum, *addresses) + udp
+    return macs + ETH_P_IP.to_bytes(2) + _IP.pack(*fields, checksum, *addresses) + udp

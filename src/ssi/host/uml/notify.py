@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ssi.common.wire import Value
 
-MAGIC = 0xCAFEBABE
+MCONSOLE_MAGIC = 0xCAFEBABE
 HEADER = struct.Struct("=IIiI")
 """arch/um/drivers/mconsole.h: magic, version, type, length of the data."""
 
@@ -38,7 +38,7 @@ def parse_notification(datagram: bytes) -> Notification | None:
     if len(datagram) < HEADER.size:
         return None
     magic, _, kind, length = HEADER.unpack_from(datagram)
-    if magic != MAGIC or kind not in {member.value for member in Kind}:
+    if magic != MCONSOLE_MAGIC or kind not in {member.value for member in Kind}:
         return None
     data = datagram[HEADER.size : HEADER.size + min(length, 512)]
     return Notification(Kind(kind), data.rstrip(b"\0\n").decode(errors="replace"))

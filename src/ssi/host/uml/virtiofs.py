@@ -16,7 +16,7 @@ from ssi.host.probes import try_command
 from ssi.host.uml.process import UmlProcess
 from ssi.host.volume import Volume
 
-_VIRTIO_FS = 26
+VIRTIO_ID_FS = 26
 
 
 @functools.cache
@@ -61,7 +61,7 @@ async def serving(
             start_new_session=True,
         )
     try:
-        yield process.pid, f"virtio_uml.device={path}:{_VIRTIO_FS}"
+        yield process.pid, f"virtio_uml.device={path}:{VIRTIO_ID_FS}"
     finally:
         # A dead node's last write must be over before its locks are free.
         await UmlProcess(process).kill()

@@ -14,7 +14,14 @@ from hypothesis import strategies as st
 
 from ssi.common.addresses import node_mac
 from ssi.host.uml.cmdline import NodeSpec, NodeWires, uml_argv
-from ssi.host.uml.notify import HEADER, MAGIC, Kind, Notification, NotifySocket, parse_notification
+from ssi.host.uml.notify import (
+    HEADER,
+    MCONSOLE_MAGIC,
+    Kind,
+    Notification,
+    NotifySocket,
+    parse_notification,
+)
 
 SPEC = NodeSpec(
     node=11,
@@ -71,7 +78,7 @@ def test_addresses_differ_and_are_locally_administered() -> None:
 
 @pytest.mark.parametrize("kind", Kind)
 def test_reads_a_notification(kind: Kind) -> None:
-    datagram = HEADER.pack(MAGIC, 2, kind.value, 6) + b"ready\n" + b"\0" * 506
+    datagram = HEADER.pack(MCONSOLE_MAGIC, 2, kind.value, 6) + b"ready\n" + b"\0" * 506
     assert parse_notification(datagram) == Notification(kind, "ready")
 
 
@@ -81,8 +88,8 @@ def test_reads_a_notification(kind: Kind) -> None:
         b"",
         b"x" * 15,
         HEADER.pack(0, 2, 1, 0),
-        HEADER.pack(MAGIC, 2, 9, 0),
-        HEADER.pack(MAGIC, 2, -1, 0),
+        HEADER.pack(MCONSOLE_MAGIC, 2, 9, 0),
+        HEADER.pack(MCONSOLE_MAGIC, 2, -1, 0),
     ],
 )
 def test_invalid_notifications_are_refused(datagram: bytes) -> None:
@@ -91,7 +98,7 @@ def test_invalid_notifications_are_refused(datagram: bytes) -> None:
 
 @given(st.binary(max_size=600), st.integers(0, 2**32 - 1))
 def test_any_data_is_read(data: bytes, length: int) -> None:
-    read = parse_notification(HEADER.pack(MAGIC, 2, Kind.USER.value, length) + data)
+    read = parse_notification(HEADER.pack(MCONSOLE_MAGIC, 2, Kind.USER.value, length) + data)
     assert read is not None
     assert len(read.text.encode()) <= 3 * 512
 
@@ -110,7 +117,7 @@ def test_the_socket_receives_and_is_removed_afterwards(tmp_path: Path) -> None:
         notify.on_notification = heard.set_result
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as kernel:
             kernel.sendto(b"nonsense", str(path))
-            kernel.sendto(HEADER.pack(MAGIC, 2, Kind.PANIC.value, 4) + b"oops", str(path))
+            kernel.sendto(HEADER.pack(MCONSOLE_MAGIC, 2, Kind.PANIC.value, 4) + b"oops", str(path))
         try:
             async with asyncio.timeout(5):
                 return await heard

@@ -18,7 +18,9 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 
 WHITEOUT, OPAQUE = ".wh.", ".wh..wh..opq"
-MAX_LINKS, MAX_NAME, MAX_PATH = 40, 255, 4000
+MAXSYMLINKS = 40
+NAME_MAX = 255
+MAX_PATH = 4000
 
 
 @dataclasses.dataclass(eq=False)
@@ -56,7 +58,7 @@ def _split_safely(name: str) -> list[str]:
     if (
         "\0" in name
         or len(name) > MAX_PATH
-        or any(len(os.fsencode(one)) > MAX_NAME for one in parts)
+        or any(len(os.fsencode(one)) > NAME_MAX for one in parts)
     ):
         raise BuildError(f"Linux allows no name like {name!r:.200}")
     return parts
@@ -87,7 +89,7 @@ class Tree:
             entry = self._look(done)
             if entry and entry.file.info.issym():
                 links.append(done)
-                if len(links) > MAX_LINKS:
+                if len(links) > MAXSYMLINKS:
                     raise BuildError(f"the links in {'/'.join(parts)!r:.200} form a loop")
                 goal = entry.file.info.linkname
                 done = [] if goal.startswith("/") else done[:-1]
