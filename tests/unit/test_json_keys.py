@@ -10,7 +10,7 @@ import pytest
 from ssi.common.events import Event
 from ssi.host.build.artifacts import BuildStatus
 from ssi.host.cluster.client.leftovers import Removed
-from ssi.host.cluster.client.processes import Process
+from ssi.host.cluster.client.processes import ListedProcess
 from ssi.host.cluster.losses import Loss
 from ssi.host.doctor import Check
 from ssi.host.net.faults import LinkFault
@@ -24,7 +24,7 @@ KEYS = {
     "ssi events": (Event, "number time view kind node text former pid"),
     "ssi ls": (Loss, "node time why"),
     "ssi net": (LinkFault, "drop_ppm delay_us jitter_us"),
-    "ssi ps": (Process, "pid ppid node user state time_s command"),
+    "ssi ps": (ListedProcess, "pid ppid node user state time_s command"),
     "api-processes": (Row, "pid ppid uid state time_s command"),
     "loads": (Load, "wanted processors speed memory_mib free_mib"),
 }

@@ -22,7 +22,7 @@ from ssi.cli.output import print_json, print_line
 from ssi.common.errors import UsageError
 from ssi.common.logline import LogLine, render_time
 from ssi.common.nodes import parse_nodes
-from ssi.host.cluster.history import History, choose_logs
+from ssi.host.cluster.history import ClusterLogs, choose_logs
 from ssi.host.cluster.spec import parse_cluster
 from ssi.host.paths import CHARTER
 
@@ -103,11 +103,11 @@ def run(args: argparse.Namespace) -> int:
         raise UsageError(f"-n {args.lines}: that is no number of lines")
     since_us = 0 if args.since is None else parse_since(args.since, time.time())
     place = None if CHARTER.exists() else choose_logs(args.cluster)
-    with contextlib.closing(History(place, nodes)) as history:
+    with contextlib.closing(ClusterLogs(place, nodes)) as history:
         return _show(history, args, since_us)
 
 
-def _show(history: History, args: argparse.Namespace, since_us: int) -> int:
+def _show(history: ClusterLogs, args: argparse.Namespace, since_us: int) -> int:
     lines = [line for line in history.read_all() if line.time_us >= since_us]
     last = FOLLOWED if args.follow and args.since is None else len(lines)
     last = last if args.lines is None else args.lines

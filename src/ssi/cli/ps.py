@@ -14,7 +14,7 @@ from ssi.cli.output import add_json, print_json, talk
 from ssi.cli.table import print_table
 from ssi.common.errors import NodeLost
 from ssi.common.textfile import make_printable
-from ssi.host.cluster.client.processes import Process, list_processes
+from ssi.host.cluster.client.processes import ListedProcess, list_processes
 from ssi.host.cluster.spec import choose_running, parse_cluster
 
 HEADINGS = ("PID", "PPID", "NODE", "USER", "STAT", "TIME", "COMMAND")
@@ -35,7 +35,7 @@ def render_time(time_s: float) -> str:
     return f"{minutes}:{seconds:02}"
 
 
-def _list_cells(one: Process) -> tuple[object, ...]:
+def _list_cells(one: ListedProcess) -> tuple[object, ...]:
     time, command = render_time(one.time_s), make_printable(one.command)
     return one.pid, one.ppid, one.node, one.user, one.state, time, command
 

@@ -19,7 +19,7 @@ from ssi.host import probes
 from ssi.host.build.mirrors import find_mirror
 from ssi.host.build.userland import name_user
 from ssi.host.capacity import read_available_mib
-from ssi.host.packages import Need, Package, read_packages, render_commands
+from ssi.host.packages import Need, NeededPackage, read_packages, render_commands
 from ssi.host.paths import SHIPPED, cache_dir, runtime_dir, state_dir
 
 NODE_MIB = 160
@@ -191,7 +191,7 @@ def _check_socket_paths() -> Check:
     return _check("runtime directory", Need.RUN, trouble, os.fspath(directory), remedy)
 
 
-def _check_package(package: Package) -> Check:
+def _check_package(package: NeededPackage) -> Check:
     found = package.find()
     trouble = None if found else f"not installed: {package.reason}"
     remedy = ", or ".join(render_commands([package]))

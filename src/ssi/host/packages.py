@@ -58,7 +58,7 @@ class Need(enum.Enum):
     OFFER = "offer"
 
 
-class Package(Value):
+class NeededPackage(Value):
     """A package, the file that shows its presence, and its purpose."""
 
     name: str
@@ -73,17 +73,17 @@ class Package(Value):
         return next(iter(sorted(glob.glob(self.sign))), None)  # noqa: PTH207 - the pattern is absolute
 
 
-def parse_packages(text: str) -> list[Package]:
+def parse_packages(text: str) -> list[NeededPackage]:
     """Return the packages that `text`, a file like ours, lists."""
     packages = []
     for line in text.splitlines():
         if line.strip() and not line.startswith("#"):
             name, sign, need, reason = (field.strip() for field in line.split("|", 3))
-            packages.append(Package(name, sign, Need(need), reason))
+            packages.append(NeededPackage(name, sign, Need(need), reason))
     return packages
 
 
-def read_packages(*, shipped: bool = False) -> list[Package]:
+def read_packages(*, shipped: bool = False) -> list[NeededPackage]:
     """Return the packages for virtual nodes; with `shipped`, omit those to compile and test."""
     listed = [one for one in parse_packages(LIST.read_text()) if one.need is not Need.MACHINES]
     return [
@@ -93,7 +93,7 @@ def read_packages(*, shipped: bool = False) -> list[Package]:
     ]
 
 
-def render_commands(packages: Iterable[Package], apt_options: str = "") -> list[str]:
+def render_commands(packages: Iterable[NeededPackage], apt_options: str = "") -> list[str]:
     """Return the commands of apt and of dnf that install `packages`."""
     names = [one.name for one in packages]
     commands = {

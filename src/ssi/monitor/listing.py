@@ -16,7 +16,7 @@ from ssi.common.wire import Value
 from ssi.monitor.picture import Contact, Picture
 
 
-class Order(enum.StrEnum):
+class SortColumn(enum.StrEnum):
     """The column that sorts processes."""
 
     CPU = "cpu"
@@ -26,12 +26,12 @@ class Order(enum.StrEnum):
     COMMAND = "command"
 
 
-_KEYS: dict[Order, Callable[[Process], tuple[int | str, int]]] = {
-    Order.CPU: lambda one: (-one.cpu, one.pid),
-    Order.MEMORY: lambda one: (-one.memory_kib, one.pid),
-    Order.PID: lambda one: (0, one.pid),
-    Order.NODE: lambda one: (one.node, one.pid),
-    Order.COMMAND: lambda one: (one.command, one.pid),
+_KEYS: dict[SortColumn, Callable[[Process], tuple[int | str, int]]] = {
+    SortColumn.CPU: lambda one: (-one.cpu, one.pid),
+    SortColumn.MEMORY: lambda one: (-one.memory_kib, one.pid),
+    SortColumn.PID: lambda one: (0, one.pid),
+    SortColumn.NODE: lambda one: (one.node, one.pid),
+    SortColumn.COMMAND: lambda one: (one.command, one.pid),
 }
 
 
@@ -39,7 +39,7 @@ _KEYS: dict[Order, Callable[[Process], tuple[int | str, int]]] = {
 class Choice:
     """The user's choice of processes."""
 
-    order: Order = Order.CPU
+    order: SortColumn = SortColumn.CPU
     search: str = ""
     """Each word must be in the command, or be the PID, the user or the node (node2)."""
     tree: bool = False

@@ -17,7 +17,7 @@ from ssi.common.tools import SHELL
 from ssi.common.wire import Value
 from ssi.monitor.access import Access
 from ssi.monitor.actions import Action, Verb, perform
-from ssi.monitor.listing import Choice, Order, find_absent
+from ssi.monitor.listing import Choice, SortColumn, find_absent
 from ssi.monitor.picture import Picture
 from ssi.monitor.services import list_services
 from ssi.monitor.tour import STEPS, Tour
@@ -171,7 +171,7 @@ class App:
         self._screen.node_page += 1
 
     def _sort(self) -> None:
-        orders = [*Order, *Order]
+        orders = [*SortColumn, *SortColumn]
         self._choice.order = orders[orders.index(self._choice.order) + 1]
 
     def _filter(self) -> None:

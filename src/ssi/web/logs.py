@@ -8,7 +8,7 @@ import contextlib
 
 from ssi.common.wire import Message
 from ssi.host.cluster.client.access import HostAccess
-from ssi.host.cluster.history import History
+from ssi.host.cluster.history import ClusterLogs
 from ssi.web.channel import Channel, race
 
 MAX_LINES = 1000
@@ -18,11 +18,11 @@ POLL_S = 1.0
 async def serve_logs(access: HostAccess, channel: Channel, _: Message) -> None:
     """Send the last lines, and then new lines, until the page goes."""
 
-    async def send_lines(history: History) -> None:
+    async def send_lines(history: ClusterLogs) -> None:
         while True:
             if lines := history.read():
                 await channel.send({"lines": [str(line) for line in lines[-MAX_LINES:]]})
             await asyncio.sleep(POLL_S)
 
-    with contextlib.closing(History(access.place, ())) as history:
+    with contextlib.closing(ClusterLogs(access.place, ())) as history:
         await race(send_lines(history), channel.receive())

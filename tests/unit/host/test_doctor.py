@@ -14,7 +14,7 @@ import pytest
 
 from ssi.host import doctor, probes
 from ssi.host.doctor import State, examine_host
-from ssi.host.packages import LIST, Need, Package, parse_packages
+from ssi.host.packages import LIST, Need, NeededPackage, parse_packages
 
 
 def test_every_requirement_is_named_once_and_has_a_remedy() -> None:
@@ -75,7 +75,7 @@ def test_long_socket_paths_are_reported(
 )
 @pytest.mark.parametrize("sign", ["no-such-program-anywhere", "/no/such/file*"])
 def test_a_missing_package_is_reported(need: Need, state: State, sign: str) -> None:
-    check = doctor._check_package(Package("cowsay", sign, need, "to say moo"))
+    check = doctor._check_package(NeededPackage("cowsay", sign, need, "to say moo"))
     assert check.state is state
     assert "to say moo" in check.found
     assert check.remedy == "apt-get install cowsay, or dnf install cowsay"

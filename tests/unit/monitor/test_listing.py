@@ -7,7 +7,14 @@ import pytest
 
 from ssi.common.samples import Node, Process, Sample, Usage
 from ssi.monitor.access import HostFacts, NodeAccess
-from ssi.monitor.listing import Choice, Order, find_absent, list_nodes, list_processes, render_bytes
+from ssi.monitor.listing import (
+    Choice,
+    SortColumn,
+    find_absent,
+    list_nodes,
+    list_processes,
+    render_bytes,
+)
 from ssi.monitor.picture import Picture
 
 
@@ -19,7 +26,7 @@ def process(pid: int, ppid: int, node: int, cpu: int, command: str) -> Process:
     ("choice", "rows"),
     [
         (Choice(), [(13, 0), (12, 0), (10, 0), (11, 0)]),
-        (Choice(Order.COMMAND), [(10, 0), (13, 0), (11, 0), (12, 0)]),
+        (Choice(SortColumn.COMMAND), [(10, 0), (13, 0), (11, 0), (12, 0)]),
         (Choice(tree=True), [(10, 0), (12, 1), (11, 1), (13, 2)]),
         (Choice(search="node2", tree=True), [(11, 0), (13, 1)]),
         (Choice(search="ROOT ak"), [(11, 0)]),

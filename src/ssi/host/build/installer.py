@@ -20,7 +20,7 @@ from ssi.host.build.plan import full_disk, read_record
 from ssi.host.paths import is_plain
 from ssi.host.uml.cmdline import KernelSpec, kernel_argv
 from ssi.host.uml.links import Links
-from ssi.host.uml.notify import Kind, Notification, NotifySocket
+from ssi.host.uml.notify import Notification, NotificationKind, NotifySocket
 from ssi.host.uml.process import UmlProcess, become_subreaper
 
 DEADLINE_S = 300.0
@@ -83,7 +83,7 @@ class Outcome:
 
     def take(self, notification: Notification) -> None:
         """Record a notification from the installer's kernel."""
-        if notification.kind in {Kind.PANIC, Kind.HANG}:
+        if notification.kind in {NotificationKind.PANIC, NotificationKind.HANG}:
             self.trouble = self.trouble or f"the installer's kernel stopped: {notification.text}"
         elif notification.text == f"{PREFIX}{DONE}":
             self.done = True

@@ -76,7 +76,7 @@ class _Log:
         return lines
 
 
-class History:
+class ClusterLogs:
     """The logs of a cluster, or of some of its nodes."""
 
     def __init__(self, place: ClusterPlace | None, nodes: Collection[int]) -> None:

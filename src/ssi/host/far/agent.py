@@ -23,14 +23,14 @@ from ssi.host.far.messages import (
     SUPERVISOR_SILENT_S,
     Answer,
     Boot,
-    Check,
+    CheckHost,
     Data,
     Ended,
     Keep,
     Kill,
     Open,
     Piece,
-    Sample,
+    SampleActivity,
     Sampled,
     SetFaults,
     SetPaused,
@@ -62,7 +62,7 @@ class Agent:
         self._pauses = Pauses()
         self._pieces: list[bytes] = []
         self._requests = Dispatcher[[], Awaitable[Message | None]]()
-        self._requests.on(Check, self._check)
+        self._requests.on(CheckHost, self._check)
         self._requests.on(Keep, self._keep)
         self._requests.on(Open, self._open)
         self._requests.on(SetFaults, self._set_faults)
@@ -72,7 +72,7 @@ class Agent:
         self._others.on(Piece, lambda piece: self._pieces.append(piece.data))
         self._others.on(Data, self._on_node_message)
         self._others.on(Kill, self._on_node_message)
-        self._others.on(Sample, self._on_node_message)
+        self._others.on(SampleActivity, self._on_node_message)
 
     async def run(self) -> None:
         """Obey until the link ends; raises SsiError if the supervisor is silent."""
@@ -90,13 +90,13 @@ class Agent:
             fields = wire.error_message(SsiError(str(error)))
         self._link.post(Answer(fields or {}))
 
-    def _on_node_message(self, message: Data | Kill | Sample) -> None:
+    def _on_node_message(self, message: Data | Kill | SampleActivity) -> None:
         if not (node := self._nodes.get(message.node)):
             return
         match message:
             case Kill():
                 send_kill(node.process.group)
-            case Sample():
+            case SampleActivity():
                 self._link.post(Sampled(node.number, node.read_activity()))
             case Data(channel="console"):
                 node.console.type(message.data)
@@ -113,7 +113,7 @@ class Agent:
         else:
             self._pauses.end()
 
-    async def _check(self, request: Check) -> Message:
+    async def _check(self, request: CheckHost) -> Message:
         self._pieces.clear()
         check_room(request.nodes, len(self._nodes))
         missing = [name for name in request.files if not await asyncio.to_thread(store.has, name)]

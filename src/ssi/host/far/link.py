@@ -23,7 +23,7 @@ from ssi.host.far.messages import (
     PIECE_BYTES,
     Answer,
     Boot,
-    Check,
+    CheckHost,
     Data,
     Ended,
     Keep,
@@ -158,7 +158,7 @@ class FarHost:
 
     async def _copy(self, nodes: int, files: Files, notify: Callable[[str], None]) -> None:
         async with self._copying:
-            missing = wire.get(await self._ask(Check(nodes, list(files))), "missing", list[str])
+            missing = wire.get(await self._ask(CheckHost(nodes, list(files))), "missing", list[str])
             wanted = {name: data for name, data in files.items() if name in missing}
             if size := sum(map(len, wanted.values())):
                 notify(f"copying {size >> 20} MiB of images to {self.name}")

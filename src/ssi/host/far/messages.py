@@ -30,7 +30,7 @@ Channel = Literal["console", "line", "fence", "streams"]
 # -- requests, which the agent answers in their order --------------------------------------------
 
 
-class Check(Tagged, kind="check"):
+class CheckHost(Tagged, kind="check"):
     """Fail unless the host has room for more nodes; answer with the `missing` files."""
 
     nodes: int
@@ -38,7 +38,7 @@ class Check(Tagged, kind="check"):
 
 
 class Keep(Tagged, kind="keep"):
-    """The pieces since the last Keep or Check are this file."""
+    """The pieces since the last Keep or CheckHost are this file."""
 
     name: Stored
 
@@ -111,7 +111,7 @@ class Kill(Tagged, kind="kill"):
     node: NodeNumber
 
 
-class Sample(Tagged, kind="sample"):
+class SampleActivity(Tagged, kind="sample"):
     """Look at a node's activity; Sampled follows."""
 
     node: NodeNumber

@@ -11,7 +11,16 @@ import time
 from pathlib import Path
 
 from ssi.common.line import Line
-from ssi.host.far.messages import PIECE_BYTES, Channel, Data, Ended, Kill, Sample, Sampled, relay
+from ssi.host.far.messages import (
+    PIECE_BYTES,
+    Channel,
+    Data,
+    Ended,
+    Kill,
+    SampleActivity,
+    Sampled,
+    relay,
+)
 from ssi.host.uml.activity import Activity, Doing
 from ssi.host.uml.console import Console
 from ssi.host.uml.node import VirtualNode, wrap_socket
@@ -61,7 +70,7 @@ class Proxy:
 
     def _read_activity(self) -> Activity:
         """Return the last sample, and ask for the next."""
-        self._link.post(Sample(self._number))
+        self._link.post(SampleActivity(self._number))
         is_fresh = time.monotonic() < self._sampled_s + FRESH_S
         return self._activity if is_fresh else Activity(Doing.HELD, self._activity.cpu_s)
 

@@ -18,7 +18,7 @@ from ssi.host.uml.activity import Activity, read_activity
 from ssi.host.uml.cmdline import NodeSpec, NodeWires, uml_argv
 from ssi.host.uml.console import Console, PipedConsole
 from ssi.host.uml.links import Links
-from ssi.host.uml.notify import Kind, Notification, NotifySocket
+from ssi.host.uml.notify import Notification, NotificationKind, NotifySocket
 from ssi.host.uml.process import UmlProcess
 
 
@@ -49,7 +49,7 @@ class VirtualNode:
 
     def on_notification(self, notification: Notification) -> None:
         """Record a notification from the kernel."""
-        if notification.kind in {Kind.PANIC, Kind.HANG}:
+        if notification.kind in {NotificationKind.PANIC, NotificationKind.HANG}:
             self.panic = notification.text
 
 

@@ -17,7 +17,7 @@ HEADER = struct.Struct("=IIiI")
 """arch/um/drivers/mconsole.h: magic, version, type, length of the data."""
 
 
-class Kind(enum.IntEnum):
+class NotificationKind(enum.IntEnum):
     """Types of notification, as in mconsole.h."""
 
     SOCKET = 0
@@ -29,7 +29,7 @@ class Kind(enum.IntEnum):
 class Notification(Value):
     """One notification."""
 
-    kind: Kind
+    kind: NotificationKind
     text: str
 
 
@@ -38,10 +38,10 @@ def parse_notification(datagram: bytes) -> Notification | None:
     if len(datagram) < HEADER.size:
         return None
     magic, _, kind, length = HEADER.unpack_from(datagram)
-    if magic != MCONSOLE_MAGIC or kind not in {member.value for member in Kind}:
+    if magic != MCONSOLE_MAGIC or kind not in {member.value for member in NotificationKind}:
         return None
     data = datagram[HEADER.size : HEADER.size + min(length, 512)]
-    return Notification(Kind(kind), data.rstrip(b"\0\n").decode(errors="replace"))
+    return Notification(NotificationKind(kind), data.rstrip(b"\0\n").decode(errors="replace"))
 
 
 class NotifySocket:

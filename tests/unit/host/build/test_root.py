@@ -22,7 +22,7 @@ from ssi.host.build.ramdisk import MANIFEST, Manifest, check_kernel_version, lis
 from ssi.host.build.recipe import read_recipe
 from ssi.host.build.root import software_artifact
 from ssi.host.build.userland import mmdebstrap_argv, userland_artifact
-from ssi.host.uml.notify import Kind, Notification
+from ssi.host.uml.notify import Notification, NotificationKind
 
 
 def test_overlay_is_the_same_each_time(tmp_path: Path) -> None:
@@ -131,7 +131,7 @@ def test_all_copies_of_ssi_share_the_image_of_its_own_recipe(
 def outcome_of(*texts: str) -> Outcome:
     outcome = Outcome(lambda _: None)
     for text in texts:
-        outcome.take(Notification(Kind.USER, text))
+        outcome.take(Notification(NotificationKind.USER, text))
     return outcome
 
 
@@ -140,7 +140,7 @@ def test_only_the_installers_own_word_is_success() -> None:
     assert not outcome_of("installed", "ssi-install: format").done
     assert outcome_of("ssi-install: failed: making it").trouble == "failed: making it"
     panic = Outcome(lambda _: None)
-    panic.take(Notification(Kind.PANIC, "oops"))
+    panic.take(Notification(NotificationKind.PANIC, "oops"))
     assert "oops" in panic.trouble
 
 

@@ -15,7 +15,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError, UsageError
 from ssi.common.hostmessages import Log
 from ssi.common.logline import LogLine, now_us, parse_line
-from ssi.host.cluster.history import History, append_log, choose_logs
+from ssi.host.cluster.history import ClusterLogs, append_log, choose_logs
 from ssi.host.cluster.spec import ClusterPlace
 
 
@@ -44,7 +44,7 @@ def write(place: ClusterPlace, node: int, *lines: str | tuple[int, str]) -> None
 
 
 def read(place: ClusterPlace, *nodes: int) -> list[LogLine]:
-    with contextlib.closing(History(place, nodes)) as history:
+    with contextlib.closing(ClusterLogs(place, nodes)) as history:
         return history.read_all()
 
 
@@ -125,7 +125,7 @@ def test_malformed_lines_stay_with_the_one_before(place: ClusterPlace) -> None:
 
 def test_follows_until_the_logs_are_gone(place: ClusterPlace) -> None:
     write(place, 1, (10, "a"))
-    history = History(place, ())
+    history = ClusterLogs(place, ())
     assert texts(history.read_all()) == ["a"]
     read_end, write_end = os.pipe()
     got: list[str] = []
@@ -162,7 +162,7 @@ def test_follows_until_the_logs_are_gone(place: ClusterPlace) -> None:
 
 def test_stops_when_nobody_reads(place: ClusterPlace) -> None:
     read_end, write_end = os.pipe()
-    following = History(place, ()).follow(write_end)
+    following = ClusterLogs(place, ()).follow(write_end)
     assert next(following) == []
     os.close(read_end)
     with pytest.raises(BrokenPipeError):

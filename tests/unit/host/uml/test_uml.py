@@ -17,8 +17,8 @@ from ssi.host.uml.cmdline import NodeSpec, NodeWires, uml_argv
 from ssi.host.uml.notify import (
     HEADER,
     MCONSOLE_MAGIC,
-    Kind,
     Notification,
+    NotificationKind,
     NotifySocket,
     parse_notification,
 )
@@ -76,8 +76,8 @@ def test_addresses_differ_and_are_locally_administered() -> None:
     assert all(int(address[:2], 16) & 3 == 2 for address in addresses)
 
 
-@pytest.mark.parametrize("kind", Kind)
-def test_reads_a_notification(kind: Kind) -> None:
+@pytest.mark.parametrize("kind", NotificationKind)
+def test_reads_a_notification(kind: NotificationKind) -> None:
     datagram = HEADER.pack(MCONSOLE_MAGIC, 2, kind.value, 6) + b"ready\n" + b"\0" * 506
     assert parse_notification(datagram) == Notification(kind, "ready")
 
@@ -98,7 +98,9 @@ def test_invalid_notifications_are_refused(datagram: bytes) -> None:
 
 @given(st.binary(max_size=600), st.integers(0, 2**32 - 1))
 def test_any_data_is_read(data: bytes, length: int) -> None:
-    read = parse_notification(HEADER.pack(MCONSOLE_MAGIC, 2, Kind.USER.value, length) + data)
+    read = parse_notification(
+        HEADER.pack(MCONSOLE_MAGIC, 2, NotificationKind.USER.value, length) + data
+    )
     assert read is not None
     assert len(read.text.encode()) <= 3 * 512
 
@@ -117,12 +119,14 @@ def test_the_socket_receives_and_is_removed_afterwards(tmp_path: Path) -> None:
         notify.on_notification = heard.set_result
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as kernel:
             kernel.sendto(b"nonsense", str(path))
-            kernel.sendto(HEADER.pack(MCONSOLE_MAGIC, 2, Kind.PANIC.value, 4) + b"oops", str(path))
+            kernel.sendto(
+                HEADER.pack(MCONSOLE_MAGIC, 2, NotificationKind.PANIC.value, 4) + b"oops", str(path)
+            )
         try:
             async with asyncio.timeout(5):
                 return await heard
         finally:
             notify.close()
 
-    assert asyncio.run(hear_one()) == Notification(Kind.PANIC, "oops")
+    assert asyncio.run(hear_one()) == Notification(NotificationKind.PANIC, "oops")
     assert not path.exists()

@@ -21,7 +21,7 @@ DETACH = b"\x1d"
 """Ctrl-], as telnet(1) has it."""
 
 
-class _Session:
+class _ConsoleSession:
     def __init__(self, line: Line) -> None:
         self._line = line
         self.left = asyncio.Event()
@@ -52,7 +52,7 @@ class _Session:
                 self._line.post(ConsoleSize(size.lines, size.columns))
 
 
-class End(enum.Enum):
+class ConsoleEnd(enum.Enum):
     """The reason why a console session ended."""
 
     LEFT = enum.auto()
@@ -60,10 +60,10 @@ class End(enum.Enum):
     REBOOTS = enum.auto()
 
 
-async def _attach(place: ClusterPlace, node: int) -> End:
+async def _attach(place: ClusterPlace, node: int) -> ConsoleEnd:
     loop = asyncio.get_running_loop()
     async with connect(place) as line:
-        session = _Session(line)
+        session = _ConsoleSession(line)
         request = Attach(node, past=True)
         talking = asyncio.create_task(converse(line, request, session.on_message))
         leaving = asyncio.create_task(session.left.wait())
@@ -79,15 +79,15 @@ async def _attach(place: ClusterPlace, node: int) -> End:
                     await asyncio.sleep(0)
             await asyncio.wait({talking, leaving}, return_when=asyncio.FIRST_COMPLETED)
             if not talking.done() or not talking.result().get("lost"):
-                return End.LEFT
-            return End.REBOOTS if talking.result().get("reboots") else End.LOST
+                return ConsoleEnd.LEFT
+            return ConsoleEnd.REBOOTS if talking.result().get("reboots") else ConsoleEnd.LOST
         finally:
             loop.remove_reader(0)
             talking.cancel()
             leaving.cancel()
 
 
-def attach_console(place: ClusterPlace, node: int) -> End:
+def attach_console(place: ClusterPlace, node: int) -> ConsoleEnd:
     """Attach to the console of `node` until the user detaches or the node ends."""
     with raw_terminal():
         return asyncio.run(_attach(place, node))

@@ -20,7 +20,7 @@ TABLE = ["/usr/lib/ssi/command", "api-processes"]
 USERS = ["getent", "passwd"]
 
 
-class Process(wire.Record):
+class ListedProcess(wire.Record):
     """One process of a node."""
 
     pid: Annotated[int, range(1, 2**63 + 1)]
@@ -32,13 +32,13 @@ class Process(wire.Record):
     command: str
 
 
-def parse_processes(text: bytes, node: int, users: Mapping[int, str]) -> list[Process]:
+def parse_processes(text: bytes, node: int, users: Mapping[int, str]) -> list[ListedProcess]:
     """Parse the report from the ssid of `node`, a process a line; raises ProtocolError."""
     found = []
     for message in map(wire.decode, text.splitlines()):
         uid = wire.get_int(message, "uid", 0, 2**32)
         user = users.get(uid, str(uid))
-        found.append(wire.load(Process, {**message, "node": node, "user": user}))
+        found.append(wire.load(ListedProcess, {**message, "node": node, "user": user}))
     return found
 
 
@@ -57,7 +57,7 @@ def list_ready(place: ClusterPlace) -> list[int]:
 
 def list_processes(
     place: ClusterPlace, *, everything: bool
-) -> tuple[list[Process], dict[int, str]]:
+) -> tuple[list[ListedProcess], dict[int, str]]:
     """Return the processes of all nodes, by PID, and the error of each node that did not answer.
 
     With `everything`, include each node's kernel threads and daemons.
@@ -66,7 +66,7 @@ def list_processes(
     argv = [*TABLE, "--all"] if everything else list(TABLE)
     tables, passwd = asyncio.run(_collect(place, nodes, argv))
     names = parse_users(passwd) if isinstance(passwd, bytes) else {}
-    found: list[Process] = []
+    found: list[ListedProcess] = []
     silent: dict[int, str] = {}
     for node, table in zip(nodes, tables, strict=True):
         if isinstance(table, bytes):

@@ -148,7 +148,7 @@ def _write_all(fd: int, data: bytes) -> None:
             select.select([], [fd], [])
 
 
-class _Session:
+class _CommandSession:
     """The client's side of one command."""
 
     def __init__(self, connection: socket.socket, manner: Manner) -> None:
@@ -274,7 +274,7 @@ def run_command(place: ClusterPlace, node: int, argv: list[str], manner: Manner)
     shown = raw_terminal() if manner.terminal else contextlib.nullcontext()
     try:
         with _start(place, node) as connection, shown:
-            ended = _Session(connection, manner).run(argv)
+            ended = _CommandSession(connection, manner).run(argv)
     except TimeoutError as error:
         raise TimedOut(
             f"node{node}: the command ran for more than {manner.timeout_s:g} s"

@@ -58,7 +58,7 @@ STEPS = {"ring": "have booted", "locks": "have joined, and mount the root"}
 """The phases whose progress a large start reports."""
 
 
-class _Client(Value):
+class _Requester(Value):
     """A client that waits for an answer."""
 
     notify: Callable[[str], None]
@@ -74,7 +74,7 @@ class Control:
         self._started = time.time()
         # `ssi start` may have died before sending its request.
         self._deadline = asyncio.get_running_loop().call_later(BEGIN_S, supervisor.finished.set)
-        self._clients: dict[Line, _Client] = {}
+        self._clients: dict[Line, _Requester] = {}
         """The clients that receive notices about the cluster."""
         self._unreported: dict[int, Loss] = {}
         """The losses that no user at a terminal has seen."""
@@ -126,7 +126,7 @@ class Control:
         # A console is a user's screen, and `ssi ls` and monitors show losses themselves.
         if name not in {Attach.KIND, Status.KIND, Facts.KIND, Steer.KIND}:
             notify = send_packet_notice if name == Exec.KIND else _send_notice
-            client = _Client(partial(notify, line), request.get("person") is True)
+            client = _Requester(partial(notify, line), request.get("person") is True)
             self._clients[line] = client
             if client.person:
                 self._report_earlier(client)
@@ -147,7 +147,7 @@ class Control:
             self._unreported[loss.node] = loss
         self.notify(str(loss))
 
-    def _report_earlier(self, client: _Client) -> None:
+    def _report_earlier(self, client: _Requester) -> None:
         """Report to `client`, once, the losses that no user has seen."""
         for node, loss in self._unreported.items():
             if self._supervisor.losses.get(node) is loss:

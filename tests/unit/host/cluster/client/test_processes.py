@@ -11,7 +11,7 @@ from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.signals import parse_signal
 from ssi.common.textfile import parse_users
 from ssi.common.wire import encode
-from ssi.host.cluster.client.processes import Process, parse_processes
+from ssi.host.cluster.client.processes import ListedProcess, parse_processes
 
 GOOD = {"pid": 65537, "ppid": 1, "uid": 1001, "state": "S", "time_s": 61.5, "command": "sleep 9"}
 
@@ -20,7 +20,7 @@ def test_reads_a_table() -> None:
     users = parse_users(b"root:x:0:0::/:\nalice:x:1001:1001::/:\nbob:x:1001:1001::/:\nodd\n")
     assert users == {0: "root", 1001: "alice"}
     [one, other] = parse_processes(encode(GOOD) + encode({**GOOD, "uid": 7}), 2, users)
-    assert one == Process(65537, 1, 2, "alice", "S", 61.5, "sleep 9")
+    assert one == ListedProcess(65537, 1, 2, "alice", "S", 61.5, "sleep 9")
     assert other.user == "7"
     assert parse_processes(b"", 2, users) == []
 
