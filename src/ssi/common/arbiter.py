@@ -47,7 +47,12 @@ class NodeState:
 
 
 class Arbiter:
-    """The state of the living nodes of one cluster."""
+    """The state of the living nodes of one cluster.
+
+    The root never has two independent lock managers. So the arbiter names a founder only while no
+    voter lives, and admits any other node only when it shares a ring with a voter. A condemned
+    node counts on no side of a split, but keeps its vote until `died`: it may still write.
+    """
 
     def __init__(self, nodes: Mapping[int, NodeState] | None = None) -> None:
         self._nodes = dict(nodes or {})

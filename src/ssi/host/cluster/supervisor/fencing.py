@@ -31,7 +31,11 @@ Crash = Callable[[Collection[int], str], Coroutine[object, object, None]]
 
 
 class Fencing:
-    """Serves the fence lines of all nodes."""
+    """Serves the fence lines of all nodes.
+
+    `Fenced` lets the requester take the victim's locks, so it goes out only when the boot that had
+    these locks has ended. A requester on the losing side of a split is killed, and gets no answer.
+    """
 
     def __init__(
         self,

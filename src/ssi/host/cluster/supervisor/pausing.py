@@ -18,7 +18,11 @@ USER, SNAPSHOT, DEBUGGER = "`ssi pause`", "a snapshot", "`ssi gdb`"
 
 
 class Pausing:
-    """The cluster stands still while it has a holder."""
+    """The cluster stands still while it has a holder.
+
+    The first holder stops the kernels, and the last one lets them go on; these changes never
+    overlap. A pause that fails is undone, and leaves no holder.
+    """
 
     def __init__(self, hosts: Hosts, members: Mapping[int, Member], changes: Changes) -> None:
         self._hosts = hosts

@@ -73,7 +73,16 @@ Report = Callable[[int, str], None]
 
 
 class Supervisor:
-    """Runs the nodes of one cluster."""
+    """Runs the nodes of one cluster.
+
+    No node writes to the root after its death was announced: the others then replay its journal
+    and take its locks. So `_live` alone removes a member, after its kernel has ended and no server
+    has a write of it left (`_shut_out`). Only then does `Died` go out, and `crash` return.
+
+    A node mounts only on the arbiter's order, and boots again only when no voter has its earlier
+    boot in the ring. The arbiter and the exports send nothing themselves: `_give_orders` must
+    follow each event that can make an order due.
+    """
 
     def __init__(
         self, spec: ClusterSpec, switch: Switch, group: asyncio.TaskGroup, root: int
