@@ -20,41 +20,57 @@ from ssi.host.paths import CHARTER
 VERSION = "0.1.0"
 """As in pyproject.toml."""
 
-VERBS = {
-    "build": "build kernel, ramdisk and root",
-    "start": "start a cluster",
-    "add": "boot more nodes",
-    "rm": "crash nodes",
-    "stop": "stop a cluster",
-    "pause": "let all nodes and their clocks stand still",
-    "resume": "let a paused cluster go on",
-    "snapshot": "save and restore a cluster's disks",
-    "root": "check or enlarge a stopped cluster's root",
-    "ls": "list the clusters",
-    "console": "attach to a node's console",
-    "exec": "run a command in a node",
-    "cp": "copy files into a node or out of it",
-    "ps": "list the processes of all nodes",
-    "kill": "send a signal to processes of any node",
-    "migrate": "move processes to another node",
-    "top": "show nodes, processes and events in this terminal",
-    "web": "show the cluster in a browser",
-    "events": "print nodeups, nodedowns, takeovers and moves",
-    "logs": "show the logs of nodes and supervisor, in order",
-    "publish": "lead ports of this host to the cluster's address",
-    "net": "cut, slow down and heal the virtual network",
-    "fault": "give your software faults that the cluster survives",
-    "gdb": "debug a node's kernel",
-    "tasks": "show where the tasks of a node's daemon wait",
-    "create": "make this machine the first node of a real cluster",
-    "addnode": "add a real machine to the cluster",
-    "rmnode": "take a real machine out of the cluster",
-    "renew": "give real machines a new ssi or kernel",
-    "doctor": "check this machine's requirements",
-    "clean": "remove the leftovers of a crash",
-    "completion": "print a shell's completion script",
+GROUPS = {
+    "clusters and nodes": {
+        "start": "start a cluster",
+        "add": "boot more nodes",
+        "rm": "crash nodes",
+        "stop": "stop a cluster",
+        "pause": "let all nodes and their clocks stand still",
+        "resume": "let a paused cluster go on",
+        "ls": "list the clusters",
+        "publish": "lead ports of this host to the cluster's address",
+    },
+    "work in a cluster": {
+        "console": "attach to a node's console",
+        "exec": "run a command in a node",
+        "cp": "copy files into a node or out of it",
+        "ps": "list the processes of all nodes",
+        "kill": "send a signal to processes of any node",
+        "migrate": "move processes to another node",
+    },
+    "monitors": {
+        "top": "show nodes, processes and events in this terminal",
+        "web": "show the cluster in a browser",
+        "events": "print nodeups, nodedowns, takeovers and moves",
+        "logs": "show the logs of nodes and supervisor, in order",
+    },
+    "faults and debugging": {
+        "net": "cut, slow down and heal the virtual network",
+        "fault": "give your software faults that the cluster survives",
+        "gdb": "debug a node's kernel",
+        "tasks": "show where the tasks of a node's daemon wait",
+    },
+    "images and disks": {
+        "build": "build kernel, ramdisk and root",
+        "snapshot": "save and restore a cluster's disks",
+        "root": "check or enlarge a stopped cluster's root",
+    },
+    "real machines": {
+        "create": "make this machine the first node of a real cluster",
+        "addnode": "add a real machine to the cluster",
+        "rmnode": "take a real machine out of the cluster",
+        "renew": "give real machines a new ssi or kernel",
+    },
+    "this host": {
+        "doctor": "check this machine's requirements",
+        "clean": "remove the leftovers of a crash",
+        "completion": "print a shell's completion script",
+    },
 }
-"""The verbs and their summaries, in the order of `ssi -h`; each verb is a module here."""
+"""The verbs and their summaries, as `ssi -h` lists them; each verb is a module here."""
+
+VERBS = {verb: summary for group in GROUPS.values() for verb, summary in group.items()}
 
 ELSEWHERE = {
     "status": "ls",
@@ -70,6 +86,23 @@ ELSEWHERE = {
 INTERRUPTED = 128 + signal.SIGINT
 
 
+class _WithoutVerbs(argparse.RawDescriptionHelpFormatter):
+    """Omits argparse's flat list of verbs. SUPPRESS would hide them from completion too."""
+
+    def add_argument(self, action: argparse.Action) -> None:
+        if action.nargs != argparse.PARSER:
+            super().add_argument(action)
+
+
+def _render_groups() -> str:
+    lines = []
+    for title, verbs in GROUPS.items():
+        lines.append(f"{title}:")
+        lines.extend(f"  {verb:16}{summary}" for verb, summary in verbs.items())
+        lines.append("")
+    return "\n".join([*lines, "`ssi help VERB` shows the options of a verb."])
+
+
 def make_parser(only: str | None = None) -> argparse.ArgumentParser:
     """Return the parser of the verb `only`, or of all verbs for completion and the manual.
 
@@ -78,6 +111,8 @@ def make_parser(only: str | None = None) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="ssi",
         description="Run single system image clusters of virtual nodes or real machines.",
+        epilog=_render_groups(),
+        formatter_class=_WithoutVerbs,
     )
     parser.add_argument("--version", action="version", version=f"ssi {VERSION}")
     parser.add_argument("-H", metavar="[USER@]HOST", help="run the verb on that machine, by ssh")

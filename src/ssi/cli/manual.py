@@ -7,8 +7,16 @@ import argparse
 import sys
 from pathlib import Path
 
-from ssi.cli.main import VERBS, make_parser
+from ssi.cli.main import GROUPS, VERBS, make_parser
 from ssi.manual.page import Sections, add_parser, read_texts, write_pages
+
+
+def _list_verbs() -> str:
+    paragraphs = []
+    for title, verbs in GROUPS.items():
+        paragraphs.append(f"{title.capitalize()}:")
+        paragraphs.append("\n".join(f"ssi-{verb}(1) :: {text}" for verb, text in verbs.items()))
+    return "\n\n".join(paragraphs)
 
 
 def list_pages() -> dict[str, Sections]:
@@ -19,8 +27,8 @@ def list_pages() -> dict[str, Sections]:
         for action in parser._actions  # noqa: SLF001 - argparse has no other way to its subparsers
         if isinstance(action, argparse._SubParsersAction)  # noqa: SLF001 - the same
     )
-    listed = "\n".join(f"ssi-{verb}(1) :: {summary}" for verb, summary in VERBS.items())
-    pages["ssi.1"] = add_parser({"VERBS": listed, **pages["ssi.1"]}, parser)
+    parser.epilog = None  # the section VERBS has the same list
+    pages["ssi.1"] = add_parser({"VERBS": _list_verbs(), **pages["ssi.1"]}, parser)
     for verb, summary in VERBS.items():
         page = f"ssi-{verb}.1"
         pages[page] = add_parser({"NAME": summary, **pages[page]}, verbs[verb])

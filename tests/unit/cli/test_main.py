@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -66,6 +67,14 @@ def test_help_is_a_verb(words: list[str], usage: str, capsys: pytest.CaptureFixt
     with pytest.raises(SystemExit, match="0"):
         main(["help", *words])
     assert capsys.readouterr().out.startswith(f"usage: {usage}")
+
+
+def test_help_lists_each_verb_once_in_its_group(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="0"):
+        main(["--help"])
+    shown = capsys.readouterr().out
+    assert re.findall(r"^ +([a-z]+)  ", shown, re.MULTILINE) == list(VERBS)
+    assert "\nreal machines:\n  create " in shown
 
 
 def test_ls_mentions_stopped_clusters(
