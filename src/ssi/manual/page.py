@@ -11,13 +11,23 @@ import argparse
 import re
 import textwrap
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 Sections = dict[str, str]
 
 FIRST = ("NAME", "SYNOPSIS", "DESCRIPTION", "OPTIONS")
 WIDTH = 72
+INDENT = " " * len("usage: ")
+"""A parser's own `usage` indents its further lines by as much."""
+REPEATS = {
+    None: "{0}",
+    argparse.OPTIONAL: "[{0}]",
+    argparse.ZERO_OR_MORE: "[{0} ...]",
+    argparse.ONE_OR_MORE: "{0} [{0} ...]",
+    argparse.REMAINDER: "{0} ...",
+    argparse.PARSER: "{0} ...",
+}
 
 
 def read_texts(name: str) -> dict[str, Sections]:
@@ -25,21 +35,53 @@ def read_texts(name: str) -> dict[str, Sections]:
     return tomllib.loads(Path(__file__).with_name(name).read_text(encoding="utf-8"))
 
 
+def _render_values(action: argparse.Action) -> str:
+    """Return the values that an argument takes, such as "[NODE ...]"."""
+    if isinstance(action.metavar, tuple):
+        return " ".join(action.metavar)
+    choices = ",".join(map(str, action.choices or ()))
+    name = action.metavar or (f"{{{choices}}}" if choices else action.dest.upper())
+    if isinstance(action.nargs, int):
+        return " ".join([name] * action.nargs)
+    return REPEATS[action.nargs].format(name)
+
+
+def _render_argument(action: argparse.Action, flags: Sequence[str]) -> str:
+    return f"{', '.join(flags)} {_render_values(action)}".strip()
+
+
+def _render_usage(parser: argparse.ArgumentParser, actions: Sequence[argparse.Action]) -> str:
+    """Return the synopsis. argparse's own differs between versions of Python."""
+    if parser.usage:
+        return f"{INDENT}{parser.usage}"
+    groups = [group._group_actions for group in parser._mutually_exclusive_groups]
+    lines = [INDENT + parser.prog]
+    for action in sorted(actions, key=lambda one: not one.option_strings):
+        group = next((group for group in groups if action in group), [action])
+        if action is not group[0]:
+            continue
+        part = " | ".join(_render_argument(one, one.option_strings[:1]) for one in group)
+        if action.option_strings and not action.required:
+            part = f"[{part}]"
+        if len(lines[-1]) + len(part) >= WIDTH:
+            lines.append(INDENT + " " * len(parser.prog))
+        lines[-1] += f" {part}"
+    return "\n".join(lines)
+
+
 def add_parser(text: Sections, parser: argparse.ArgumentParser) -> Sections:
     """Return `text` with the synopsis, the description and the options of `parser`."""
-    formatter = argparse.HelpFormatter(parser.prog, width=WIDTH)
-    # argparse has no public way to list or to format single arguments.
+    # argparse has no public way to list arguments or their groups.
     actions = [one for one in parser._actions if one.help != argparse.SUPPRESS]
-    formatter.add_usage(parser.usage, actions, parser._mutually_exclusive_groups, prefix=" " * 7)
     options = [
-        f"{formatter._format_action_invocation(one)} :: {formatter._expand_help(one)}"
+        f"{_render_argument(one, one.option_strings)} :: {one.help % vars(one)}"
         for one in actions
         if one.help
     ]
     parts = (parser.description, parser.epilog, text.get("DESCRIPTION"))
     return {
         **text,
-        "SYNOPSIS": formatter.format_help(),
+        "SYNOPSIS": _render_usage(parser, actions),
         "OPTIONS": "\n".join(options),
         "DESCRIPTION": "\n\n".join(filter(None, parts)),
     }

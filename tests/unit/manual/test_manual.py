@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import argparse
 import re
 import shlex
 import subprocess
@@ -15,7 +16,7 @@ from ssi.cli.main import make_parser
 from ssi.host.build import compiled
 from ssi.host.paths import NATIVE
 from ssi.manual import node
-from ssi.manual.page import render_page
+from ssi.manual.page import add_parser, render_page
 
 HEADER = NATIVE / "libssi/ssi.h"
 HOST, NODE = manual.list_pages(), node.list_pages(HEADER)
@@ -36,6 +37,19 @@ def test_a_page_formats_and_its_references_exist(page: str) -> None:
     assert " :: " not in shown.stdout
     for name, section in re.findall(r"(\S+)\((\d)\)", pages[page]["SEE ALSO"]):
         assert f"{name}.{section}" in pages
+
+
+def test_a_parser_gives_synopsis_and_options() -> None:
+    parser = argparse.ArgumentParser("copy", add_help=False)
+    parser.add_argument("file", nargs="+")
+    parser.add_argument("--to", choices=(1, 2), required=True)
+    parser.add_argument("--hidden", help=argparse.SUPPRESS)
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument("-a", action="store_true")
+    either.add_argument("-n", "--count", default=3, help="copies (%(default)s)")
+    page = add_parser({}, parser)
+    assert page["SYNOPSIS"].strip() == "copy --to {1,2} [-a | -n COUNT] FILE [FILE ...]"
+    assert page["OPTIONS"] == "-n, --count COUNT :: copies (3)"
 
 
 def test_each_command_of_a_node_has_a_page() -> None:
