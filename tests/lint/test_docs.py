@@ -12,7 +12,7 @@ from support.tree import list_files
 
 LINK = re.compile(r"\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]*))?\)")
 CODE = re.compile(r"^```.*?^```|^    [^\n]*|`[^`\n]*`", re.MULTILINE | re.DOTALL)
-NAMED_PAGE = re.compile(rb"\b(?:docs|share/doc/ssi)/([\w/-]+\.md)\b")
+NAMED_PAGE = re.compile(rb"\bdocs/([\w/-]+\.md)\b")
 
 MARKDOWN = [path for path in list_files() if path.suffix == ".md"]
 
