@@ -33,7 +33,7 @@ LIBRARY := $(PREFIX)/lib/ssi
 PIP := $(VENV)/bin/python -P -m pip --disable-pip-version-check --quiet
 
 .NOTPARALLEL:
-.PHONY: setup packages test-setup test-images test-all test-status durations demo check check-hosts check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
+.PHONY: setup packages test-setup test-images test-all test-status durations reference demo check check-hosts check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
 
 help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
@@ -45,6 +45,7 @@ help:
 	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS) NODES=$(NODES) HOSTS=$(HOSTS)'
 	@echo 'make fuzz           the frames of porter, switch and launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
 	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench'
+	@echo 'make reference      rewrite the generated pages of docs/reference'
 	@echo 'make install        to PREFIX ($(PREFIX)); make uninstall removes it again'
 	@echo 'make package        a wheel, a Debian package and the images for SSI_IMAGES, in $(DIST)'
 	@echo 'make clean          remove what setting up and testing left in this directory'
@@ -82,6 +83,9 @@ $(TEST_STAMP): $(STAMP)
 demo: setup
 	bin/ssi build all
 	$(PYTHON) examples/demo.py
+
+reference: $(STAMP)
+	PYTHONPATH=src $(VENV)/bin/python -P tools/reference.py docs/reference
 
 # -- testing -----------------------------------------------------------------------------------
 
