@@ -49,8 +49,15 @@ class Mark(Value):
     @property
     def limit(self) -> int:
         """The value of RLIMIT_RTTIME."""
-        flags = _MARKED | _FLOATS * self.floats | _SERVICE * self.service | _OWN_RUN * self.own_run
-        return flags | self.node << _NODE_AT | _SESSIONS * self.sessions | self.lineage
+        return (
+            _MARKED
+            | (_FLOATS if self.floats else 0)
+            | (_SERVICE if self.service else 0)
+            | (_OWN_RUN if self.own_run else 0)
+            | (_SESSIONS if self.sessions else 0)
+            | self.node << _NODE_AT
+            | self.lineage
+        )
 
     @classmethod
     def from_limit(cls, limit: int) -> Mark | None:

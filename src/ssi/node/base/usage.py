@@ -61,4 +61,5 @@ def raise_total(pid: int, total: Usage) -> None:
     """Make wait4 report at least `total` for a process."""
     if total:
         pairs = enumerate(zip(total, read_usage(pid)[1], strict=False))
-        raise_usage(pid, [both - (index != _PEAK) * theirs for index, (both, theirs) in pairs], ())
+        own = [both if index == _PEAK else both - theirs for index, (both, theirs) in pairs]
+        raise_usage(pid, own, ())

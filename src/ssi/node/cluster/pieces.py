@@ -13,7 +13,10 @@ _GOES_ON = b"+"
 
 def split(message: bytes) -> list[bytes]:
     """Return the pieces of a message."""
-    return [_GOES_ON * (at > 0) + message[at : at + PIECE] for at in range(0, len(message), PIECE)]
+    return [
+        (_GOES_ON if at > 0 else b"") + message[at : at + PIECE]
+        for at in range(0, len(message), PIECE)
+    ]
 
 
 class Pieces:

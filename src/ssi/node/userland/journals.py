@@ -43,7 +43,7 @@ def _make(path: Path, size: int, blocks: Iterable[bytes], *, journaled: bool) ->
     new.touch(0o600)
     with new.open("r+b", buffering=_BUFFER_BYTES) as file:
         [flags] = struct.unpack("i", fcntl.ioctl(file, _GET_FLAGS, bytes(4)))
-        flags = flags & ~_JOURNALED | _JOURNALED * journaled
+        flags = flags | _JOURNALED if journaled else flags & ~_JOURNALED
         fcntl.ioctl(file, _SET_FLAGS, struct.pack("i", flags))
         if not journaled:
             os.posix_fallocate(file.fileno(), 0, size)

@@ -109,7 +109,7 @@ async def _receive_result(request: Request) -> int:
     if len(report) != _RESULT.size:
         raise ProtocolError(f"a report of {len(report)} bytes")
     failure: int = _RESULT.unpack(report)[0]
-    return failure if failure in errno.errorcode else bool(failure) * errno.EIO
+    return failure if failure == 0 or failure in errno.errorcode else errno.EIO
 
 
 def _caller(request: Request) -> Caller:

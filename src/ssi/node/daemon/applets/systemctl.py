@@ -251,10 +251,11 @@ async def _status(call: Invocation) -> int:
             await call.output.error(f"Unit {one.unit.name} could not be found.\n")
             status = status or NO_UNIT
             continue
-        wanted = call.options.lines * await may_read_logs(call)
+        wanted = call.options.lines if await may_read_logs(call) else 0
         lines = await read_journal({}, [one.unit], last=wanted) if wanted > 0 else []
         log = "".join(render_line(str(line)) for line in lines)
-        await call.output.write("\n" * bool(index) + one.describe() + (log and "\n") + log)
+        gap = "\n" if index else ""
+        await call.output.write(gap + one.describe() + (log and "\n") + log)
         status = status or (0 if one.state in UP else NOT_ACTIVE)
     return status
 
@@ -278,7 +279,7 @@ async def _is_running(call: Invocation) -> int:
     has_failed = any(one.state is Active.FAILED for one in state.services.list_reports(state.view))
     word = "starting" if plan.is_booting(state) else "degraded" if has_failed else "running"
     word = "stopping" if state.init.is_going_down else word
-    await call.output.write(f"{word}\n" * (not call.options.quiet))
+    await call.output.write("" if call.options.quiet else f"{word}\n")
     return int(word != "running")
 
 
@@ -306,7 +307,8 @@ async def _cat(call: Invocation) -> int:
             )
         for path in unit.paths:
             text = await in_userland(lambda path=path: _read_public(Path(path), call.request.uid))  # type: ignore[misc]
-            await call.output.write("\n" * (path != unit.paths[0]) + f"# {path}\n{text}")
+            gap = "" if path == unit.paths[0] else "\n"
+            await call.output.write(f"{gap}# {path}\n{text}")
     return 0
 
 
@@ -318,16 +320,19 @@ def _read_public(path: Path, uid: int) -> str:
 
 async def _write_table(call: Invocation, head: str, rows: list[Sequence[str]], foot: str) -> int:
     is_bare = call.options.no_legend or call.options.quiet
-    table = format_table(
-        [[*map(make_printable, row)] for row in [head.split()] * (not is_bare) + rows]
-    )
-    await call.output.write(table + f"\n{len(rows)} {foot} listed.\n" * (not is_bare))
+    shown = rows if is_bare else [head.split(), *rows]
+    table = format_table([[*map(make_printable, row)] for row in shown])
+    if not is_bare:
+        table += f"\n{len(rows)} {foot} listed.\n"
+    await call.output.write(table)
     return 0
 
 
 async def _list_units(call: Invocation) -> int:
     options = call.options
-    states = {*options.state, *["failed"] * options.failed}
+    states = set(options.state)
+    if options.failed:
+        states.add("failed")
     units = [
         unit for unit in await _load(call, ["*"]) if unit.kind in (options.type or [unit.kind])
     ]

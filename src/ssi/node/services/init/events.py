@@ -73,7 +73,7 @@ async def _run_script(cluster: Cluster, jobs: Jobs, event: Event) -> None:
 async def _handle(cluster: Cluster, jobs: Jobs, events: tuple[Event, ...]) -> None:
     """Run the scripts of the first events, and record their ends."""
     clock, done = asyncio.get_running_loop().time, []
-    until_s = clock() + cluster.patience_s * (cluster.size > FEW)
+    until_s = clock() + (cluster.patience_s if cluster.size > FEW else 0.0)
     for event in events:
         await _run_script(cluster, jobs, event)
         done.append(event)

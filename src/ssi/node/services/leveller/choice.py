@@ -138,7 +138,7 @@ def estimate_gain(job: Job, here: Load, there: Load) -> float:
     with_it = there.add(job.wanted, job.memory_mib)
     if not with_it.has_room or with_it.add(PHANTOM).cost * WORTH > here.cost:
         return 0.0
-    rest_s = max(job.ran_s, WORKER_S * job.is_worker)
+    rest_s = max(job.ran_s, WORKER_S if job.is_worker else 0.0)
     return rest_s * (here.cost - with_it.cost) - job.price_s
 
 

@@ -33,12 +33,17 @@ def is_degraded() -> bool:
     return read_record(f"{DIRECTORY}/degraded") != "0\n"
 
 
+def _read_flags(member: Path) -> list[str]:
+    flags = (member / "state").read_text().strip().split(",")
+    if (member / "bad_blocks").read_text():
+        flags.append("bad_blocks")
+    return flags
+
+
 def read_members() -> dict[str, list[str]]:
     """Return md's flags, such as in_sync, and FLAWS, by the names of the devices."""
     return {
-        member.name.removeprefix("dev-"): (member / "state").read_text().strip().split(",")
-        + ["bad_blocks"] * bool((member / "bad_blocks").read_text())
-        for member in DIRECTORY.glob("dev-*")
+        member.name.removeprefix("dev-"): _read_flags(member) for member in DIRECTORY.glob("dev-*")
     }
 
 

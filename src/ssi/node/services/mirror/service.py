@@ -201,7 +201,7 @@ class MirroredDisk(root.Disk):
         is_whole = is_connected and "in_sync" in flags and flags.isdisjoint(array.FLAWS)
         if is_whole != (other.name in mirror.whole):
             logger.warning("node%d's half is %s", other.node, "whole" if is_whole else "missing")
-            self._cluster.propose(SetWhole(self._cluster.boot, [other.name] * is_whole))
+            self._cluster.propose(SetWhole(self._cluster.boot, [other.name] if is_whole else []))
         if members and not is_connected:
             await array.remove(*members)
         # The cluster fences a silent node only after its mount; until then writes would wait.

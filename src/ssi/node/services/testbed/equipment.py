@@ -58,7 +58,9 @@ async def equip(settings: Settings) -> None:
             await in_userland(partial(_mount, str(MAPPED), DATA, "ext4", 0, FORGETFUL))
         for number, text in enumerate(filter(None, settings.volumes.split(","))):
             target = Path(os.fsdecode(bytes.fromhex(text[2:])))
-            flags = _NOSUID_NODEV | root.MS_RDONLY * text.startswith("ro")
+            flags = _NOSUID_NODEV
+            if text.startswith("ro"):
+                flags |= root.MS_RDONLY
             await in_userland(partial(_mount, f"host{number}", target, "virtiofs", flags))
     except OSError as error:
         raise SsiError(f"mounting {error.filename or DATA}: {error.strerror}") from error

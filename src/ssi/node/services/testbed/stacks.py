@@ -42,7 +42,7 @@ def render_stacks() -> str:
         if thread != threading.get_ident()
     ]
     text = "".join(
-        f"{count} {kind}{'s' * (count > 1)}\n{stack}"
+        f"{count} {kind}{'s' if count > 1 else ''}\n{stack}"
         for (kind, stack), count in collections.Counter(sorted(stacks)).most_common()
         if stack
     )

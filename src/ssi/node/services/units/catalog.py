@@ -329,7 +329,9 @@ class Catalog:
     def describe_file(self, unit: Unit) -> str:
         """Return systemd's UnitFileState."""
         if not unit.paths or unit.is_script:
-            return "masked" if unit.is_masked else "generated" * unit.is_script
+            if unit.is_masked:
+                return "masked"
+            return "generated" if unit.is_script else ""
         top = self._root / DIRECTORIES[0]
         lists = (name for name in self._entries[top] if name.endswith((".wants", ".requires")))
         if any(os.path.lexists(top / name / unit.name) for name in lists):

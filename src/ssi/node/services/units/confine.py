@@ -70,7 +70,8 @@ def _mount(path: str, how: str, argument: str, tree: int) -> None:
         os.symlink(argument, path)  # noqa: PTH211 - pathlib takes long to load
     elif how in {"proc", "tmpfs"}:
         options = [word for word in argument.split(",") if word and word != "ro"]
-        options = ["mode=755"] * (how == "tmpfs") + options
+        if how == "tmpfs":
+            options.insert(0, "mode=755")
         _call("mount", how, path, how, _NO_SETUID | _NO_DEVICES, ",".join(options))
     elif how == "hide" and os.path.isdir(path):
         _call("mount", "tmpfs", path, "tmpfs", _READ_ONLY, "mode=0")
@@ -81,7 +82,7 @@ def _mount(path: str, how: str, argument: str, tree: int) -> None:
         if path != "/":
             _attach(tree if tree >= 0 else _copy_tree(path), path)
         on = {"ro": _READ_ONLY, "bind-ro": _READ_ONLY, "noexec": _NO_EXEC}.get(how, 0)
-        _set_flags(path, on, _NO_EXEC * (how == "exec"))
+        _set_flags(path, on, _NO_EXEC if how == "exec" else 0)
 
 
 def _make_mounts(mounts: list[list[str]]) -> None:
@@ -184,7 +185,7 @@ def _choose_calls(values: list[str], error: str) -> tuple[int, dict[str, int]]:
         )
 
     allows = not values[0].startswith("~")
-    actions = dict.fromkeys(expand("@default") * allows, _ALLOW)
+    actions = dict.fromkeys(expand("@default"), _ALLOW) if allows else {}
     for value in values:
         for name, _, own in (word.partition(":") for word in value.lstrip("~").split()):
             action = _name_action(own or error) if value.startswith("~") else _ALLOW

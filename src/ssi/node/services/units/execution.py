@@ -236,7 +236,7 @@ def make_program(
         account = Account("root", 0, 0, (0,), "/root")
     sandbox = {} if is_free else describe_sandbox(unit, account.uid, own, _name_private(unit))
     program = Program(
-        [path, *[name] * ("@" not in command.flags or not words), *words],
+        [path, *words] if "@" in command.flags and words else [path, name, *words],
         environment,
         cwd if not directory.startswith("-") or Path(cwd).is_dir() else "/",
         account.uid,

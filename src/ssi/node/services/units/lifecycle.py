@@ -307,7 +307,8 @@ def on_reset(_: Unit, status: Status, _now: float) -> Status:
     """A user has seen the failure."""
     if status.phase is Phase.FAILED:
         status = replace(status, phase=Phase.DEAD, result=SUCCESS, reason="")
-    return replace(status, starts=status.starts[-1:] * (status.phase not in DOWN), restarts=0)
+    starts = () if status.phase in DOWN else status.starts[-1:]
+    return replace(status, starts=starts, restarts=0)
 
 
 def on_done(

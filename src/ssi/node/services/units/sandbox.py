@@ -188,10 +188,11 @@ def _list_paths(unit: Unit, own: Sequence[str], private: str) -> Iterator[Mount]
     closed = {"yes": ["/usr", "-/boot"], "full": ["/usr", "-/boot", "/etc"], "strict": ["/"]}
     yield from ((path, "ro", "") for path in closed.get(system, ()))
     home = unit.choice("ProtectHome", "no", "yes", "read-only", "tmpfs")
-    how = {"yes": "hide", "read-only": "ro", "tmpfs": "tmpfs"}.get(home, "ro" * is_dynamic)
+    how = {"yes": "hide", "read-only": "ro", "tmpfs": "tmpfs"}.get(home, "ro" if is_dynamic else "")
     homes = ("-/home", "-/root", "-/run/user")
     if system == "strict":
-        yield from ((path, "keep", "") for path in ("/dev", "/proc", "/sys", *homes * (not how)))
+        open_homes = () if how else homes
+        yield from ((path, "keep", "") for path in ("/dev", "/proc", "/sys", *open_homes))
     yield from ((path, how, "ro") for path in homes if how)
     if has_private_tmp(unit):
         yield from ((top, "bind", f"{top}/{private}/tmp") for top in ("/tmp", "/var/tmp"))
@@ -199,7 +200,8 @@ def _list_paths(unit: Unit, own: Sequence[str], private: str) -> Iterator[Mount]
         yield from ((re.sub(r"^(-?)\+", r"\1", path), how, "") for path in unit.words(key))
     for key, how in ("BindPaths", "bind"), ("BindReadOnlyPaths", "bind-ro"):
         for source, *rest in (word.split(":") for word in unit.words(key)):
-            path = "-" * source.startswith("-") + (rest[0] if rest else source.lstrip("-"))
+            optional = "-" if source.startswith("-") else ""
+            path = optional + (rest[0] if rest else source.lstrip("-"))
             yield path, how, source.lstrip("-")
     for path, _, options in (word.partition(":") for word in unit.words("TemporaryFileSystem")):
         yield path, "tmpfs", options
@@ -232,8 +234,9 @@ def _list_mounts(unit: Unit, uid: int, own: Sequence[str], private: str) -> list
     for key, (_, _, paths) in _SWITCHES.items():
         mounts += [(path, how, "") for path, how in paths.items() if _is_on(unit, key)]
     hidden = unit.choice("ProtectProc", "default", "invisible", "noaccess", "ptraceable")
-    options = [f"hidepid={hidden}"] * (hidden != "default")
-    options += ["subset=pid"] * (unit.choice("ProcSubset", "all", "pid") == "pid")
+    options = [] if hidden == "default" else [f"hidepid={hidden}"]
+    if unit.choice("ProcSubset", "all", "pid") == "pid":
+        options.append("subset=pid")
     if not mounts and not options:
         return []
     if "subset=pid" in options:

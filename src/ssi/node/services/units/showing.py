@@ -41,7 +41,8 @@ def format_span(seconds: float) -> str:
     left, parts = int(abs(seconds)), []
     for name, size in ("d", 86400), ("h", 3600), ("min", 60), ("s", 1):
         count, left = divmod(left, size)
-        parts += [f"{count}{name}"] * bool(count)
+        if count:
+            parts.append(f"{count}{name}")
     return " ".join(parts[:2]) or "0s"
 
 
@@ -139,11 +140,11 @@ class Picture(Value):
         yield "Drop-In", ", ".join(unit.paths[1:])
         detail = f"Result: {status.result}" if self.state is Active.FAILED else self.sub_state
         ago = format_span(time.time() - run.since)
-        since = f" since {format_time(run.since, self.zone)}; {ago} ago"
-        yield "Active", f"{self.state} ({detail})" + since * bool(run.since)
+        since = f" since {format_time(run.since, self.zone)}; {ago} ago" if run.since else ""
+        yield "Active", f"{self.state} ({detail}){since}"
         yield "Nodes", self.where
         yield "Reason", (unit.paths and find_fault(unit)) or status.reason
-        yield "Trigger", format_time(run.due, self.zone) * (self.state is Active.ACTIVE)
+        yield "Trigger", format_time(run.due, self.zone) if self.state is Active.ACTIVE else ""
         yield "Triggers", unit.triggered if self.load_state == "loaded" else ""
         yield "Listen", ", ".join(address for _, address in sockets.list_addresses(unit))
         yield "Main PID", str(status.main or "")
@@ -157,6 +158,7 @@ class Picture(Value):
 
     def describe(self) -> str:
         """Return the head of `status`."""
-        facts = (f"{key + ':' * bool(key):>12} {text}" for key, text in self._list_facts() if text)
+        labelled = ((f"{key}:" if key else "", text) for key, text in self._list_facts())
+        facts = (f"{label:>12} {text}" for label, text in labelled if text)
         head = f"{_DOTS.get(self.state, '●')} {self.unit.name} - {self.unit.description}"
         return "".join(f"{make_printable(line)}\n" for line in (head, *facts))

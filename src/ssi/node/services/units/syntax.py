@@ -84,7 +84,8 @@ def split_words(text: str) -> list[str]:
         piece = _PIECE.match(text, at)
         if piece is None:
             raise UsageError(f"a quote does not end in {text!r:.80}")
-        words += [""] * is_new
+        if is_new:
+            words.append("")
         words[-1] += _ESCAPE.sub(_unescape, piece[1] or piece[2] or piece[3] or "")
         at, is_new = piece.end(), False
     return words

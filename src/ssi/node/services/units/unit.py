@@ -201,7 +201,9 @@ class Unit(Record):
         """The service that a timer or a socket starts; "" for another unit."""
         if self.kind not in {"timer", "socket"}:
             return ""
-        stem = self.name.rpartition(".")[0] + "@" * self.flag("Accept")
+        stem = self.name.rpartition(".")[0]
+        if self.flag("Accept"):
+            stem += "@"
         return self.one("Unit", self.one("Service", f"{stem}.service"))
 
     @property

@@ -104,7 +104,8 @@ class RootLog:
                 os.set_blocking(read_end, True)
                 with contextlib.suppress(PermissionError):  # a user's limit on all pipes
                     fcntl.fcntl(self._pipe, fcntl.F_SETPIPE_SZ, PIPE)
-                begin, self._begin = "begin" * self._begin, False
+                begin = "begin" if self._begin else ""
+                self._begin = False
                 process = await asyncio.create_subprocess_exec(
                     *script_argv(WRITER, str(LIMIT), begin),
                     stdin=read_end,
