@@ -13,10 +13,10 @@ from ssi.node.base.processes import EXIT_CODE, STATE, read_stat
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_readable
 
-_GET_INFO = 0xC040FF0B
-"""PIDFD_GET_INFO, with the first version of its structure (include/uapi/linux/pidfd.h)."""
+_PIDFD_GET_INFO = 0xC040FF0B
+"""With the first version of its structure (include/uapi/linux/pidfd.h)."""
 _INFO = struct.Struct("=Q52xi")
-_MASK_EXIT = 1 << 3
+_PIDFD_INFO_EXIT = 1 << 3
 _UNKNOWN = 255 << 8
 """Before 6.15 Linux forgets the status of a reaped process, and 0 would claim a success."""
 
@@ -57,8 +57,8 @@ def read_zombie(pid: int, *, states: str = "Z") -> int | None:
 def _read_info(fd: int) -> int:
     """Return the wait status of a reaped process."""
     with contextlib.suppress(OSError):
-        info = _INFO.pack(_MASK_EXIT, 0)
-        mask, status = _INFO.unpack(fcntl.ioctl(fd, _GET_INFO, info))
-        if mask & _MASK_EXIT:
+        info = _INFO.pack(_PIDFD_INFO_EXIT, 0)
+        mask, status = _INFO.unpack(fcntl.ioctl(fd, _PIDFD_GET_INFO, info))
+        if mask & _PIDFD_INFO_EXIT:
             return int(status)
     return _UNKNOWN

@@ -17,7 +17,10 @@ from ssi.node.base.usage import read_total
 
 logger = logging.getLogger(__name__)
 
-_FSOPEN, _FSCONFIG, _CLOEXEC, _SET_STRING = 430, 431, 1, 1
+_SYS_FSOPEN = 430
+_SYS_FSCONFIG = 431
+_FSOPEN_CLOEXEC = 1
+_FSCONFIG_SET_STRING = 1
 
 
 class Feature(Value):
@@ -39,7 +42,7 @@ def _probe(feature: Feature) -> bool:
 def _option(system: str, key: str, value: str) -> Callable[[], bool]:
     def is_accepted() -> bool:
         try:
-            with closing_fd(syscall(_FSOPEN, system.encode(), _CLOEXEC)) as fd:
+            with closing_fd(syscall(_SYS_FSOPEN, system.encode(), _FSOPEN_CLOEXEC)) as fd:
                 # A file system without the new mount interface accepts any option here.
                 return not _is_taken(fd, "no-such-option", "") and _is_taken(fd, key, value)
         except OSError:
@@ -50,7 +53,7 @@ def _option(system: str, key: str, value: str) -> Callable[[], bool]:
 
 def _is_taken(fd: int, key: str, value: str) -> bool:
     try:
-        syscall(_FSCONFIG, fd, _SET_STRING, key.encode(), value.encode(), 0)
+        syscall(_SYS_FSCONFIG, fd, _FSCONFIG_SET_STRING, key.encode(), value.encode(), 0)
     except OSError:
         return False
     return True

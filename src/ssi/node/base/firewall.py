@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from ssi.common import totem
 from ssi.common.addresses import MULTICAST, NETWORK, PREFIX_LENGTH
 from ssi.node.base import nftables
-from ssi.node.base.nftables import FIRST, IP_PROTOCOL, equal, judge, load, load_meta
+from ssi.node.base.nftables import NFT_META_L4PROTO, NFT_REG32_00, equal, judge, load, load_meta
 
 HALF_PORT, ROOT_PORT = 331, 332
 """The exports of disks."""
@@ -24,7 +24,7 @@ IPVS_SYNC = "224.0.0.81", 333
 RECEIPT_PORT = 334
 
 TABLE = "ssi-users"
-_OUTPUT = 3
+_NF_INET_LOCAL_OUT = 3
 _NODES = f"{NETWORK}/{PREFIX_LENGTH}"
 _DLM_PORT = 21064
 
@@ -37,26 +37,31 @@ _CLOSED = (
 
 
 def _describe_table() -> Iterator[tuple[int, bytes]]:
-    yield nftables.NEW_TABLE, nftables.HEAD + nftables.string(1, TABLE)
-    yield nftables.NEW_CHAIN, nftables.chain(TABLE, "out", "filter", _OUTPUT, 0)
+    yield nftables.NFT_MSG_NEWTABLE, nftables.HEAD + nftables.string(1, TABLE)
+    yield nftables.NFT_MSG_NEWCHAIN, nftables.chain(TABLE, "out", "filter", _NF_INET_LOCAL_OUT, 0)
     # No other rule is about localhost, whose connects they would slow by a few percent.
-    is_loopback = load(nftables.NETWORK, 16, 1, FIRST) + equal(FIRST, bytes([127]))
-    yield nftables.NEW_RULE, nftables.rule(TABLE, "out", is_loopback, judge(nftables.ACCEPT))
+    is_loopback = load(nftables.NFT_PAYLOAD_NETWORK_HEADER, 16, 1, NFT_REG32_00) + equal(
+        NFT_REG32_00, bytes([127])
+    )
+    yield (
+        nftables.NFT_MSG_NEWRULE,
+        nftables.rule(TABLE, "out", is_loopback, judge(nftables.NF_ACCEPT)),
+    )
     for protocol, target, port in _CLOSED:
         network = ipaddress.IPv4Network(target)
         yield (
-            nftables.NEW_RULE,
+            nftables.NFT_MSG_NEWRULE,
             nftables.rule(
                 TABLE,
                 "out",
-                load(nftables.TRANSPORT, 2, 2, FIRST),
-                equal(FIRST, struct.pack(">H", port)),
-                load_meta(IP_PROTOCOL, FIRST),
-                equal(FIRST, bytes([protocol])),
+                load(nftables.NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2, NFT_REG32_00),
+                equal(NFT_REG32_00, struct.pack(">H", port)),
+                load_meta(NFT_META_L4PROTO, NFT_REG32_00),
+                equal(NFT_REG32_00, bytes([protocol])),
                 nftables.is_family(socket.AF_INET),
-                load(nftables.NETWORK, 16, 4, FIRST),
-                nftables.mask(FIRST, network.netmask.packed),
-                equal(FIRST, network.network_address.packed),
+                load(nftables.NFT_PAYLOAD_NETWORK_HEADER, 16, 4, NFT_REG32_00),
+                nftables.mask(NFT_REG32_00, network.netmask.packed),
+                equal(NFT_REG32_00, network.network_address.packed),
                 nftables.drop_unless_root(),
             ),
         )

@@ -11,11 +11,18 @@ from typing import Self
 
 _HEAD = struct.Struct("=IHHII")
 _ATTRIBUTE = struct.Struct("=HH")
-_REQUEST, ACKNOWLEDGE, _DUMP = 1, 4, 0x300
-CREATE, EXCLUSIVE, REPLACE = 0x400, 0x200, 0x100
-"""Flags of requests that create an object."""
-_ERROR, _DONE = 2, 3
-_NESTED = 0x8000
+_NLM_F_REQUEST = 1
+NLM_F_ACK = 4
+_NLM_F_DUMP = 0x300
+
+# Flags of requests that create an object.
+NLM_F_CREATE = 0x400
+NLM_F_EXCL = 0x200
+NLM_F_REPLACE = 0x100
+
+_NLMSG_ERROR = 2
+_NLMSG_DONE = 3
+_NLA_F_NESTED = 0x8000
 _BUFFER_BYTES = 1 << 16
 ANSWER_S = 5.0
 
@@ -27,7 +34,7 @@ def attribute(kind: int, data: bytes) -> bytes:
 
 def nest(kind: int, *attributes: bytes) -> bytes:
     """Return an attribute that consists of other attributes."""
-    return attribute(kind | _NESTED, b"".join(attributes))
+    return attribute(kind | _NLA_F_NESTED, b"".join(attributes))
 
 
 def split_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
@@ -35,7 +42,7 @@ def split_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     start = 0
     while start + _ATTRIBUTE.size <= len(data):
         length, kind = _ATTRIBUTE.unpack_from(data, start)
-        yield kind & ~_NESTED, data[start + _ATTRIBUTE.size : start + length]
+        yield kind & ~_NLA_F_NESTED, data[start + _ATTRIBUTE.size : start + length]
         start += max(length, _ATTRIBUTE.size) + 3 & ~3
 
 
@@ -66,16 +73,20 @@ class Netlink:
 
     def ask(self, kind: int, body: bytes, flags: int = 0) -> list[bytes]:
         """Make a request that changes something or asks for one thing; raises OSError."""
-        return list(self._ask(kind, body, ACKNOWLEDGE | flags))
+        return list(self._ask(kind, body, NLM_F_ACK | flags))
 
     def dump(self, kind: int, body: bytes) -> Iterator[bytes]:
         """Return all objects of a kind; raises OSError."""
-        return self._ask(kind, body, _DUMP)
+        return self._ask(kind, body, _NLM_F_DUMP)
 
     def _pack(self, kind: int, body: bytes, flags: int) -> bytes:
         self._number += 1
         size = _HEAD.size + len(body)
-        return _HEAD.pack(size, kind, _REQUEST | flags, self._number, 0) + body + bytes(-size % 4)
+        return (
+            _HEAD.pack(size, kind, _NLM_F_REQUEST | flags, self._number, 0)
+            + body
+            + bytes(-size % 4)
+        )
 
     def _ask(self, kind: int, body: bytes, flags: int) -> Iterator[bytes]:
         self._socket.send(self._pack(kind, body, flags))
@@ -91,11 +102,11 @@ class Netlink:
                 start += length + 3 & ~3
                 if number < first:
                     continue  # a reply to an abandoned request
-                if answer == _ERROR and (
+                if answer == _NLMSG_ERROR and (
                     error := -int.from_bytes(payload[:4], "little", signed=True)
                 ):
                     raise OSError(error, os.strerror(error))
-                if answer not in {_ERROR, _DONE}:
+                if answer not in {_NLMSG_ERROR, _NLMSG_DONE}:
                     yield payload
                 elif number == self._number:
                     return

@@ -23,8 +23,8 @@ HZ = 100
 STATE, PARENT, GROUP, SESSION, FLAGS = 0, 1, 2, 3, 6
 _USER, _SYSTEM, NICE, THREADS, START, PAGES, EXIT_CODE = 11, 12, 16, 17, 19, 21, 49
 
-_EXITING = 0x4
-NOT_EXECUTED = 0x40
+_PF_EXITING = 0x4
+PF_FORKNOEXEC = 0x40
 _KILLED = 1 << (signal.SIGKILL - 1)
 _RANGE = re.compile(rb"([0-9a-f]+)-[0-9a-f]+ ")
 
@@ -124,7 +124,7 @@ def list_exiting() -> list[int]:
     for pid in list_pids():
         with contextlib.suppress(OSError, IndexError):
             fields = read_stat(pid)
-            if int(fields[FLAGS]) & _EXITING and (fields[0] != "Z" or int(fields[THREADS]) > 1):
+            if int(fields[FLAGS]) & _PF_EXITING and (fields[0] != "Z" or int(fields[THREADS]) > 1):
                 pids.append(pid)
     return pids
 
@@ -137,12 +137,12 @@ def is_ending(pid: int) -> bool:
         return True
     # Thousands of groups push the signals out of the part that is read.
     is_killed = "SigBlk" in status and join_masks(status, "SigPnd", "ShdPnd") & _KILLED
-    return fields[STATE] in "ZX" or bool(int(fields[FLAGS]) & _EXITING or is_killed)
+    return fields[STATE] in "ZX" or bool(int(fields[FLAGS]) & _PF_EXITING or is_killed)
 
 
 def is_fork(pid: int) -> bool:
     """Return whether a process still runs its parent's program: an exec may be about to follow."""
-    return has_flag(pid, NOT_EXECUTED)
+    return has_flag(pid, PF_FORKNOEXEC)
 
 
 def has_flag(pid: int, flag: int) -> bool:

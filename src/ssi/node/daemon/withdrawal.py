@@ -16,7 +16,7 @@ from ssi.node.base.power import give_up
 from ssi.node.base.smallfiles import read_text
 from ssi.node.userland.root import GFS2
 
-_KOBJECT_UEVENT = 15  # linux/netlink.h
+_NETLINK_KOBJECT_UEVENT = 15  # linux/netlink.h
 _OF_KERNEL = 1
 """The netlink group for the kernel's own uevents."""
 
@@ -26,7 +26,7 @@ WHY = "the file system of its root has given up after an error of the disk"
 
 async def watch(host: HostLine) -> None:
     """Wait until GFS2 withdraws, and switch this node off."""
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _KOBJECT_UEVENT) as events:
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_KOBJECT_UEVENT) as events:
         events.bind((0, _OF_KERNEL))
         events.setblocking(False)
         # GFS2 may have withdrawn before this ssid started.

@@ -32,7 +32,9 @@ DEVICE = Path("/dev/futexes")
 KEY = "futexes"
 MOST_AT_ONCE = 16
 
-_OF, _DONE, _WAKE = 0x4601, 0x40084602, 0x40184603
+_FUTEXES_OF = 0x4601
+_FUTEXES_DONE = 0x40084602
+_FUTEXES_WAKE = 0x40184603
 _REPORT = struct.Struct("=QQII40s")
 _NUMBER = struct.Struct("=Q")
 _HERE = struct.Struct("=QiIII")
@@ -91,7 +93,7 @@ class Futexes:
         try:
             # A node's error does not leave the wake pending, or the kernel would keep it for ever.
             await self._rpc.ask_all(self._rpc.others, request)
-            fcntl.ioctl(self._fd, _DONE, _NUMBER.pack(number))
+            fcntl.ioctl(self._fd, _FUTEXES_DONE, _NUMBER.pack(number))
         finally:
             self._pending -= 1
             asyncio.get_running_loop().add_reader(self._fd, self._read)
@@ -104,7 +106,7 @@ class Futexes:
         try:
             with open_name(request.name) as file:
                 packed = _HERE.pack(request.offset, file, request.count, request.bitset, 0)
-                fcntl.ioctl(self._fd, _WAKE, packed)
+                fcntl.ioctl(self._fd, _FUTEXES_WAKE, packed)
         except OSError as error:
             # The file may be gone, and then its waiters are gone too.
             if error.errno != errno.ESTALE:
@@ -113,4 +115,4 @@ class Futexes:
 
 def _listen(device: int) -> None:
     with open_root() as root:
-        fcntl.ioctl(device, _OF, root)
+        fcntl.ioctl(device, _FUTEXES_OF, root)

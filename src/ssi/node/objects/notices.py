@@ -34,7 +34,11 @@ DEVICE = Path("/dev/notices")
 LARGEST = 64 * 1024
 LATELY_S = 60.0
 
-_OF, _DONE, _AGAIN, _FORGET, _MISSED = 0x4E01, 0x40184E02, 0x4E03, 0x4E04, 0x4E05
+_NOTICES_OF = 0x4E01
+_NOTICES_DONE = 0x40184E02
+_NOTICES_AGAIN = 0x4E03
+_NOTICES_FORGET = 0x4E04
+_NOTICES_MISSED = 0x4E05
 _HEAD = struct.Struct("=QIIiI")
 
 
@@ -74,11 +78,11 @@ class Notices:
 
     async def run(self) -> None:
         """Carry notices, once the root is mounted, until cancelled."""
-        self._control_root(_OF)
+        self._control_root(_NOTICES_OF)
         self._mounted.set()
         state = await self._cluster.wait_known()
         for node in set(range(1, MAX_NODE + 1)) - state.view.alive:
-            fcntl.ioctl(self._fd, _FORGET, node)
+            fcntl.ioctl(self._fd, _NOTICES_FORGET, node)
         self._on_change(_before_daemon(state), state)
         self._cluster.on_change.append(self._on_change)
         asyncio.get_running_loop().add_reader(self._fd, self._read)
@@ -105,7 +109,7 @@ class Notices:
         # A node's error does not leave the records pending, or later records would never go out.
         await self._rpc.ask_all(nodes, records)
         done = _HEAD.pack(records.number, records.kind, receiver, -1, 0)
-        fcntl.ioctl(self._fd, _DONE, done)
+        fcntl.ioctl(self._fd, _NOTICES_DONE, done)
 
     # -- changes on other nodes --------------------------------------------------------------------
 
@@ -137,17 +141,17 @@ class Notices:
         lives = {(node, now.view.boot_of(node)) for node in now.view.alive}
         lived = {(node, before.view.boot_of(node)) for node in before.view.alive}
         for node, _ in lived - lives:
-            fcntl.ioctl(self._fd, _FORGET, node)
+            fcntl.ioctl(self._fd, _NOTICES_FORGET, node)
             self._taken.pop(node, None)
         if lives - lived:
-            fcntl.ioctl(self._fd, _AGAIN)
+            fcntl.ioctl(self._fd, _NOTICES_AGAIN)
         if any(before.view.state_of(node) is not NodeState.GOINGDOWN for node, _ in lived - lives):
             # A node that crashed may not have reported its last changes.
             self._tasks.spawn(self._report_missed())
 
     async def _report_missed(self) -> None:
         await self._mounted.wait()
-        await asyncio.to_thread(self._control_root, _MISSED)
+        await asyncio.to_thread(self._control_root, _NOTICES_MISSED)
 
     def _control_root(self, command: int) -> None:
         with open_root() as root:

@@ -26,8 +26,13 @@ logger = logging.getLogger(__name__)
 
 POLL_S = 1.0
 
-_MMAP, _MUNMAP, _FUTEX, _RESTART_SYSCALL = 9, 11, 202, 219
-_WAKE, _PRIVATE, _ALL = 1, 128, 2**31 - 1
+_SYS_MMAP = 9
+_SYS_MUNMAP = 11
+_SYS_FUTEX = 202
+_SYS_RESTART_SYSCALL = 219
+_FUTEX_WAKE = 1
+_FUTEX_PRIVATE_FLAG = 128
+_ALL = 2**31 - 1
 
 
 def _list_awaited(pid: int) -> Iterator[int]:
@@ -36,8 +41,8 @@ def _list_awaited(pid: int) -> Iterator[int]:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             number, *arguments = read_record(f"/proc/{pid}/task/{thread}/syscall").split()
             # A wait with a timeout continues under another number after a stop.
-            is_futex = number in {str(_FUTEX), str(_RESTART_SYSCALL)}
-            if is_futex and not int(arguments[1], 16) & _PRIVATE:
+            is_futex = number in {str(_SYS_FUTEX), str(_SYS_RESTART_SYSCALL)}
+            if is_futex and not int(arguments[1], 16) & _FUTEX_PRIVATE_FLAG:
                 yield int(arguments[0], 16)
 
 
@@ -45,11 +50,11 @@ def _wake_at(path: str, offset: int) -> None:
     # A writable mapping would take the page from all other nodes.
     within = offset % mmap.PAGESIZE
     with closing_fd(os.open(path, os.O_RDONLY | os.O_CLOEXEC)) as fd:
-        page = syscall(_MMAP, 0, 1, mmap.PROT_READ, mmap.MAP_SHARED, fd, offset - within)
+        page = syscall(_SYS_MMAP, 0, 1, mmap.PROT_READ, mmap.MAP_SHARED, fd, offset - within)
     try:
-        syscall(_FUTEX, page + within, _WAKE, _ALL)
+        syscall(_SYS_FUTEX, page + within, _FUTEX_WAKE, _ALL)
     finally:
-        syscall(_MUNMAP, page, 1)
+        syscall(_SYS_MUNMAP, page, 1)
 
 
 def wake_process(pid: int, device: int) -> None:

@@ -14,7 +14,8 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
 
-SYNC, SYNCFS = 162, 306  # x86-64
+SYS_SYNC = 162  # x86-64
+SYS_SYNCFS = 306
 
 
 class Sync(Request[None], kind="sync"):
@@ -27,7 +28,7 @@ class Syncs:
     def __init__(self, rpc: Rpc, ics: Ics, judges: dict[int, Judge]) -> None:
         self._rpc = rpc
         self._turn = asyncio.Lock()
-        judges[SYNC] = judges[SYNCFS] = self._judge
+        judges[SYS_SYNC] = judges[SYS_SYNCFS] = self._judge
         ics.serve(Sync.answered_by(self._answer))
 
     async def _judge(self, _call: HeldCall) -> Verdict:

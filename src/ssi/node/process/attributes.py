@@ -26,8 +26,8 @@ from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import Inquiry, Reply, reply_to
 from ssi.node.process.listener import CONTINUE, HeldCall, Verdict, as_int
 
-LIMITS = 16
-"""RLIM_NLIMITS, which Python does not tell."""
+RLIM_NLIMITS = 16
+"""Python lacks this constant."""
 
 PAGE = 4096
 
@@ -40,18 +40,21 @@ _LIMIT = struct.Struct("=QQ")
 
 ATTRIBUTES = struct.Struct("=IIQiIQQQII")
 """sched_attr: size, policy, flags, nice, priority, then the fields for deadlines and clamps."""
-MIN_ATTRIBUTES = 48
+SCHED_ATTR_SIZE_VER0 = 48
 
 # The flags of sched_attr.
-RESET_ON_FORK, KEEP_POLICY, KEEP_PARAMS = 1, 8, 16
-ALL_FLAGS = 127
+SCHED_FLAG_RESET_ON_FORK = 1
+SCHED_FLAG_KEEP_POLICY = 8
+SCHED_FLAG_KEEP_PARAMS = 16
+SCHED_FLAG_ALL = 127
 
 # The value of ioprio_set has its class above these bits, and its level in the lowest three.
-CLASS_SHIFT = 13
-CLASS_REALTIME, CLASS_IDLE = 1, 3
-WHO_PROCESS = 1
+IOPRIO_CLASS_SHIFT = 13
+IOPRIO_CLASS_RT = 1
+IOPRIO_CLASS_IDLE = 3
+IOPRIO_WHO_PROCESS = 1
 
-DEADLINE = 6
+SCHED_DEADLINE = 6
 _REALTIME = {os.SCHED_FIFO, os.SCHED_RR}
 _FAIR = {os.SCHED_OTHER, os.SCHED_BATCH, os.SCHED_IDLE}
 
@@ -105,8 +108,8 @@ LAYOUTS: Mapping[str, Layout] = {
     "sched_getscheduler": Layout(145, (Role.PID,)),
     "sched_setaffinity": Layout(203, (Role.PID, Role.VALUE, Role.GIVEN)),
     "sched_getaffinity": Layout(204, (Role.PID, Role.VALUE, Role.TAKEN)),
-    "ioprio_set": Layout(251, (WHO_PROCESS, Role.PID, Role.VALUE)),
-    "ioprio_get": Layout(252, (WHO_PROCESS, Role.PID)),
+    "ioprio_set": Layout(251, (IOPRIO_WHO_PROCESS, Role.PID, Role.VALUE)),
+    "ioprio_get": Layout(252, (IOPRIO_WHO_PROCESS, Role.PID)),
     "prlimit64": Layout(302, (Role.PID, Role.VALUE, Role.GIVEN, Role.TAKEN), _LIMIT.size),
     "sched_setattr": Layout(314, (Role.PID, Role.GIVEN, 0), ATTRIBUTES.size),
     "sched_getattr": Layout(315, (Role.PID, Role.TAKEN, Role.VALUE, Role.FLAGS)),
@@ -171,8 +174,8 @@ def read_attributes(read: Callable[[int], bytes]) -> bytes | None:
 
     The kernel checks the size before the PID, and writes its own size into the structure.
     """
-    size = int.from_bytes(read(4), "little") or MIN_ATTRIBUTES
-    if not MIN_ATTRIBUTES <= size <= PAGE:
+    size = int.from_bytes(read(4), "little") or SCHED_ATTR_SIZE_VER0
+    if not SCHED_ATTR_SIZE_VER0 <= size <= PAGE:
         return None
     given = read(size)
     if any(given[ATTRIBUTES.size :]):
@@ -256,8 +259,8 @@ def may_set_attributes(was: int, nice: tuple[int, int], policy: int, *, is_owner
 
 def is_io_priority(value: int) -> bool:
     """Return whether the kernel knows such a priority of input and output."""
-    kind, level = value >> CLASS_SHIFT & 7, value & 7
-    return kind <= CLASS_IDLE and (kind != 0 or not level)
+    kind, level = value >> IOPRIO_CLASS_SHIFT & 7, value & 7
+    return kind <= IOPRIO_CLASS_IDLE and (kind != 0 or not level)
 
 
 def may_prioritise(caller: Caller, target: Caller, value: int, capabilities: int) -> bool:
@@ -265,7 +268,7 @@ def may_prioritise(caller: Caller, target: Caller, value: int, capabilities: int
     if caller.uids[1] == 0:
         return True
     is_own = target.uids[0] in caller.uids[:2] and not capabilities
-    return is_own and value >> CLASS_SHIFT & 7 != CLASS_REALTIME
+    return is_own and value >> IOPRIO_CLASS_SHIFT & 7 != IOPRIO_CLASS_RT
 
 
 def check(attempt: Attempt) -> None:
@@ -301,7 +304,7 @@ def _allows_affinity(attempt: Attempt, target: Caller) -> bool:
 def _allows_limit(attempt: Attempt, target: Caller) -> bool:
     if not may_limit(attempt.caller, target):
         return False
-    if not attempt.given or attempt.caller.uids[1] == 0 or attempt.value >= LIMITS:
+    if not attempt.given or attempt.caller.uids[1] == 0 or attempt.value >= RLIM_NLIMITS:
         return True
     soft, hard = (_as_limit(value) for value in _LIMIT.unpack(attempt.given))
     return not raises_hard(resource.prlimit(attempt.pid, attempt.value), (soft, hard))
@@ -326,19 +329,19 @@ def _allows_attributes(attempt: Attempt, target: Caller) -> bool:
     pid = attempt.pid
     was, was_nice = os.sched_getscheduler(pid), os.getpriority(os.PRIO_PROCESS, pid)
     _, policy, flags, nice, priority, *_ = ATTRIBUTES.unpack(attempt.given)
-    if flags & KEEP_PARAMS:
+    if flags & SCHED_FLAG_KEEP_PARAMS:
         nice = was_nice
         if was & ~os.SCHED_RESET_ON_FORK in _REALTIME:
             priority = os.sched_getparam(pid).sched_priority
-    if flags & KEEP_POLICY:
+    if flags & SCHED_FLAG_KEEP_POLICY:
         policy = was
-    elif policy == DEADLINE:
+    elif policy == SCHED_DEADLINE:
         return False
     elif policy not in _FAIR | _REALTIME:
         _refuse_unknown()
-    elif flags & RESET_ON_FORK:
+    elif flags & SCHED_FLAG_RESET_ON_FORK:
         policy |= os.SCHED_RESET_ON_FORK
-    if not is_policy(policy, priority) or flags & ~ALL_FLAGS:
+    if not is_policy(policy, priority) or flags & ~SCHED_FLAG_ALL:
         _refuse_unknown()
     is_owner = owns(attempt.caller, target, _read_capabilities(pid))
     nices = (was_nice, max(-20, min(19, nice)))

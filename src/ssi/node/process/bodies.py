@@ -34,7 +34,7 @@ from ssi.node.process.lifecycle import body as life
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
 from ssi.node.process.lifecycle.standin import StandIn
-from ssi.node.process.orders import FROM_KERNEL
+from ssi.node.process.orders import SI_KERNEL
 from ssi.node.process.signals import deliver
 from ssi.node.process.standins import Place, StandIns
 from ssi.node.userland.launcher import Program
@@ -307,7 +307,7 @@ class Bodies(Driver[Body]):
         once = request.id, request.once
         if body and once not in self._delivered:
             self._delivered.append(once)
-            for pid in self._list_targets(body, from_terminal=got.code == FROM_KERNEL):
+            for pid in self._list_targets(body, from_terminal=got.code == SI_KERNEL):
                 with contextlib.suppress(OSError):
                     deliver(pid, got.number, got.pid, got.uid, got.value)
         return once in self._delivered

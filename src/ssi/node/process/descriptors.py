@@ -36,8 +36,8 @@ MOST = 60
 """Descriptors that go along at most."""
 
 MAX_FD = 2**20
-SAME_FILE = 0  # KCMP_FILE
-_KCMP = 312  # x86-64
+KCMP_FILE = 0
+_SYS_KCMP = 312  # x86-64
 _ORDER = {0: 0, 1: -1}
 """kcmp's results for "equal" and "less"."""
 _ROUNDS = 5
@@ -201,13 +201,13 @@ def _device_of(root: Path) -> int:
 
 def is_same(pid: int, fd: int, other: int, theirs: int) -> bool:
     """Return whether two descriptors, of one or two processes, share offset and flags."""
-    return compare(pid, other, SAME_FILE, fd, theirs) == 0
+    return compare(pid, other, KCMP_FILE, fd, theirs) == 0
 
 
 def compare(pid: int, other: int, kind: int, first: int = 0, second: int | bytes = 0) -> int:
     """Return the result of kcmp(2): 0 if both share the resource, -1 if the call fails."""
     with contextlib.suppress(OSError):
-        return syscall(_KCMP, pid, other, kind, first, second)
+        return syscall(_SYS_KCMP, pid, other, kind, first, second)
     return -1
 
 
@@ -221,7 +221,7 @@ class OpenFiles:
     @functools.cached_property
     def _sorted(self) -> list[int]:
         def order(first: int, second: int) -> int:
-            return _ORDER.get(compare(self._pid, self._pid, SAME_FILE, first, second), 1)
+            return _ORDER.get(compare(self._pid, self._pid, KCMP_FILE, first, second), 1)
 
         return sorted(self._fds, key=functools.cmp_to_key(order))
 

@@ -56,11 +56,10 @@ MADE_S = 60.0
 POLLED = Path("/run/ssi/polled")
 """A file for each descriptor that a process polls, named by the kernel's poll handle."""
 
-PIDFD_GETFD = 438  # x86-64
+SYS_PIDFD_GETFD = 438  # x86-64
 
 SERVES = f"DEVNAME={NAME}\0FIFOS={ROOT_TYPE}\0FOREIGN=1\0QUEUES=1\0".encode()
 """The device's description for the kernel."""
-
 
 WHOSE = 0x80085301
 """A private ioctl, for ssid alone, that returns a descriptor's handle."""
@@ -72,10 +71,9 @@ NAMES = {Op.RENAME, Op.UNLINK, Op.RMDIR, Op.TMPFILE, Op.SYNCFS}
 """Operations on names of message queues; SYNCFS names an inode instead
 (image/kernel/patches/mqueue-elsewhere.patch)."""
 
-
-UNRESTRICTED_IOCTL = 1
-RETRY = 4
-WATCHED = 1
+CUSE_UNRESTRICTED_IOCTL = 1
+FUSE_IOCTL_RETRY = 4
+FUSE_POLL_SCHEDULE_NOTIFY = 1
 
 VERSION = (7, 31)
 
@@ -168,7 +166,7 @@ class Opener(Protocol):
 
 def get_descriptor(process: int, fd: int) -> int:
     """Return a duplicate of another process's descriptor; raises OSError."""
-    return syscall(PIDFD_GETFD, process, fd, 0)
+    return syscall(SYS_PIDFD_GETFD, process, fd, 0)
 
 
 @contextlib.contextmanager
@@ -192,7 +190,7 @@ def duplicated_socket(pid: int, fd: int) -> Iterator[socket.socket]:
 
 
 async def _describe(_: _Request) -> bytes:
-    return _INIT.pack(*VERSION, 0, UNRESTRICTED_IOCTL, MOST_IO, MOST_IO, 0, 0) + SERVES
+    return _INIT.pack(*VERSION, 0, CUSE_UNRESTRICTED_IOCTL, MOST_IO, MOST_IO, 0, 0) + SERVES
 
 
 class Device:
@@ -389,7 +387,7 @@ class Device:
         handle, kernel_handle, flags, events = _POLL.unpack_from(request.payload)
         wanted = self._want(request, handle, os.O_NONBLOCK)
         notify = None
-        if flags & WATCHED:
+        if flags & FUSE_POLL_SCHEDULE_NOTIFY:
             self._remember_polled(handle, kernel_handle)
             notify = functools.partial(self._notify, kernel_handle)
         result = await self._owner_of(handle).poll(wanted, events, notify)
@@ -408,7 +406,7 @@ class Device:
 
     def _return_handle(self, handle: int, argument: int, returned: int) -> bytes:
         if returned != _HANDLE.size:
-            return CONTROLLED.pack(0, RETRY, 0, 1) + _PLACE.pack(argument, _HANDLE.size)
+            return CONTROLLED.pack(0, FUSE_IOCTL_RETRY, 0, 1) + _PLACE.pack(argument, _HANDLE.size)
         return CONTROLLED.pack(0, 0, 0, 0) + _HANDLE.pack(handle)
 
     def _notify(self, kernel_handle: int) -> None:

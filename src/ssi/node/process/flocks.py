@@ -20,14 +20,14 @@ from ssi.node.process.device import duplicated
 
 logger = logging.getLogger(__name__)
 
-_LOCK_BY = 0x4703
+_GFS2_IOC_FLOCK_BY = 0x4703
 _HELD = re.compile(r"^flock-by-other:\t(\d)$", re.MULTILINE)
 _LOCKER = re.compile(r"^cuse-handle:\t(\d+)$", re.MULTILINE)
 
 
 def lock_by(fd: int, locker: int) -> None:
     """Have flock() of a file done by another descriptor; raises OSError."""
-    fcntl.ioctl(fd, _LOCK_BY, locker)
+    fcntl.ioctl(fd, _GFS2_IOC_FLOCK_BY, locker)
 
 
 def find_held(pid: int, fd: int) -> int:

@@ -40,7 +40,11 @@ R = TypeVar("R", bound=Inquiry)
 S = TypeVar("S", bound=Signal)
 
 # x86-64
-KILL, TKILL, TGKILL, SIGQUEUE, TGSIGQUEUE = 62, 200, 234, 129, 297
+SYS_KILL = 62
+SYS_TKILL = 200
+SYS_TGKILL = 234
+SYS_RT_SIGQUEUEINFO = 129
+SYS_RT_TGSIGQUEUEINFO = 297
 
 
 class Foreign:
@@ -56,11 +60,11 @@ class Foreign:
         self._sent: dict[str, Reply] = {}
         """The results of sent signals, so that ssid sends no signal twice."""
         self.judges: dict[int, Judge] = {
-            KILL: self._kill,
-            TKILL: self._tkill,
-            TGKILL: self._tgkill,
-            SIGQUEUE: self._sigqueue,
-            TGSIGQUEUE: self._tgsigqueue,
+            SYS_KILL: self._kill,
+            SYS_TKILL: self._tkill,
+            SYS_TGKILL: self._tgkill,
+            SYS_RT_SIGQUEUEINFO: self._sigqueue,
+            SYS_RT_TGSIGQUEUEINFO: self._tgsigqueue,
         }
         """The judge for each system call number."""
         ics.serve(

@@ -16,8 +16,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 from ssi.node.base.libc import syscall
 
-_PTRACE = 101  # x86-64
-_DETACH, _SEIZE, _INTERRUPT = 17, 0x4206, 0x4207
+_SYS_PTRACE = 101  # x86-64
+_PTRACE_DETACH = 17
+_PTRACE_SEIZE = 0x4206
+_PTRACE_INTERRUPT = 0x4207
 _WALL = 0x40000000
 _STOPS = {signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU}
 
@@ -47,8 +49,8 @@ async def holding(pids: Collection[int]) -> AsyncIterator[None]:
 def _hold(pids: Collection[int], stopped: dict[int, int]) -> None:
     for pid in pids:
         with contextlib.suppress(OSError):
-            _trace(_SEIZE, pid)
-            _trace(_INTERRUPT, pid)
+            _trace(_PTRACE_SEIZE, pid)
+            _trace(_PTRACE_INTERRUPT, pid)
             stopped[pid] = _wait_stop(pid)
 
 
@@ -56,7 +58,7 @@ def _let_go(stopped: dict[int, int]) -> None:
     for pid, number in stopped.items():
         # The parent of a process that was killed meanwhile is told now: detaching is enough.
         with contextlib.suppress(OSError):
-            _trace(_DETACH, pid, number)
+            _trace(_PTRACE_DETACH, pid, number)
 
 
 def _wait_stop(pid: int) -> int:
@@ -67,7 +69,7 @@ def _wait_stop(pid: int) -> int:
 
 
 def _trace(request: int, pid: int, data: int = 0) -> None:
-    syscall(_PTRACE, request, pid, 0, data)
+    syscall(_SYS_PTRACE, request, pid, 0, data)
 
 
 def find_stop(pid: int) -> int:
@@ -77,13 +79,13 @@ def find_stop(pid: int) -> int:
     function waits, and only the tracing thread may wait.
     """
     with contextlib.suppress(OSError):
-        _trace(_SEIZE, pid)
+        _trace(_PTRACE_SEIZE, pid)
         found, status = os.waitpid(pid, _WALL | os.WNOHANG)
         if not found:
             # The process has just continued, and only a stopped process can be detached.
-            _trace(_INTERRUPT, pid)
+            _trace(_PTRACE_INTERRUPT, pid)
             _, status = os.waitpid(pid, _WALL)
         if os.WIFSTOPPED(status):
-            _trace(_DETACH, pid)
+            _trace(_PTRACE_DETACH, pid)
             return os.WSTOPSIG(status) if os.WSTOPSIG(status) in _STOPS else 0
     return 0

@@ -24,13 +24,13 @@ from ssi.node.userland.launcher import LISTENER, Launcher
 logger = logging.getLogger(__name__)
 
 # linux/seccomp.h
-SEND = 0xC0182101
-IS_VALID = 0x40082102
-SIGNALLED = 0x40082105
+SECCOMP_IOCTL_NOTIF_SEND = 0xC0182101
+SECCOMP_IOCTL_NOTIF_ID_VALID = 0x40082102
+SECCOMP_IOCTL_NOTIF_SIGNALLED = 0x40082105
 """image/kernel/patches/seccomp-tell-signals.patch"""
-PUT = 0x40182103
-SENDS = 2
-_FLAG_CONTINUE = 1
+SECCOMP_IOCTL_NOTIF_ADDFD = 0x40182103
+SECCOMP_ADDFD_FLAG_SEND = 2
+_SECCOMP_USER_NOTIF_FLAG_CONTINUE = 1
 
 _NOTIFICATION = struct.Struct("=QIIiIQ6Q")
 _RESPONSE = struct.Struct("=QqiI")
@@ -74,7 +74,6 @@ class Verdict(Value):
 
 CONTINUE = Verdict(continues=True)
 
-
 Judge = Callable[[HeldCall], Awaitable[Verdict]]
 
 
@@ -117,7 +116,9 @@ class Listener:
     def is_signalled(self, call: HeldCall) -> bool:
         """Return whether the caller has received a signal since ssid took the call, or is gone."""
         try:
-            return bool(fcntl.ioctl(self._fd, SIGNALLED, bytearray(_ID.pack(call.id))))
+            return bool(
+                fcntl.ioctl(self._fd, SECCOMP_IOCTL_NOTIF_SIGNALLED, bytearray(_ID.pack(call.id)))
+            )
         except OSError as error:
             return error.errno == errno.ENOENT
 
@@ -132,7 +133,7 @@ class Listener:
     def is_held(self, call: HeldCall) -> bool:
         """Return whether the caller still waits for our answer."""
         try:
-            fcntl.ioctl(self._fd, IS_VALID, _ID.pack(call.id))
+            fcntl.ioctl(self._fd, SECCOMP_IOCTL_NOTIF_ID_VALID, _ID.pack(call.id))
         except OSError as error:
             return error.errno != errno.ENOENT
         return True
@@ -153,14 +154,18 @@ class Listener:
         self._porter.end_syscall(call.id)
 
     def _send(self, call: HeldCall, verdict: Verdict) -> None:
-        flags = _FLAG_CONTINUE if verdict.continues else 0
+        flags = _SECCOMP_USER_NOTIF_FLAG_CONTINUE if verdict.continues else 0
         try:
             error = verdict.error or self._write(call, verdict)
             if verdict.fd >= 0:
                 error = self._put(call, verdict.fd)
             if error or verdict.fd < 0:
                 result = 0 if error else verdict.result
-                fcntl.ioctl(self._fd, SEND, _RESPONSE.pack(call.id, result, -error, flags))
+                fcntl.ioctl(
+                    self._fd,
+                    SECCOMP_IOCTL_NOTIF_SEND,
+                    _RESPONSE.pack(call.id, result, -error, flags),
+                )
         except OSError as error:
             if error.errno != errno.ENOENT:  # the caller was killed meanwhile
                 logger.warning("answering system call %d: %s", call.number, error)
@@ -168,7 +173,11 @@ class Listener:
     def _put(self, call: HeldCall, fd: int) -> int:
         """Answer with a duplicate of `fd`, which is closed; return the error number, or 0."""
         try:
-            fcntl.ioctl(self._fd, PUT, _PUT.pack(call.id, SENDS, fd, 0, os.O_CLOEXEC))
+            fcntl.ioctl(
+                self._fd,
+                SECCOMP_IOCTL_NOTIF_ADDFD,
+                _PUT.pack(call.id, SECCOMP_ADDFD_FLAG_SEND, fd, 0, os.O_CLOEXEC),
+            )
         except OSError as error:
             # The caller is gone, or has no room for a descriptor.
             return error.errno or errno.EMFILE

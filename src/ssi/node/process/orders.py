@@ -23,7 +23,7 @@ BACKGROUND = -4000
 
 OWN_SIGNAL = 0x551
 
-FROM_KERNEL = 128  # SI_KERNEL
+SI_KERNEL = 128
 
 CONTINUED = 0xFFFF
 """The wait status of a continued process."""
@@ -121,7 +121,7 @@ class Got(Record):
 
     number: Annotated[int, range(1, 65)]
     code: int
-    """As in a siginfo: FROM_KERNEL for a terminal's signal."""
+    """As in a siginfo: SI_KERNEL for a terminal's signal."""
     pid: int
     uid: int
     value: int

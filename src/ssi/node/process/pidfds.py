@@ -34,7 +34,8 @@ from ssi.node.process.location import Locator
 from ssi.node.process.signals import INFO_SIZE
 
 # x86-64
-OPEN, SEND_SIGNAL = 434, 424
+SYS_PIDFD_OPEN = 434
+SYS_PIDFD_SEND_SIGNAL = 424
 
 NONBLOCK = os.O_NONBLOCK
 """The only supported flag of pidfd_open: a thread's pidfd (PIDFD_THREAD) is not available."""
@@ -68,8 +69,8 @@ class Pidfds(Owner):
         self._polled: dict[int, list[Notify]] = {}
         self._ended: set[int] = set()
         """Handles of processes that have ended."""
-        foreign.judges[OPEN] = self._open
-        foreign.judges[SEND_SIGNAL] = self._send_signal
+        foreign.judges[SYS_PIDFD_OPEN] = self._open
+        foreign.judges[SYS_PIDFD_SEND_SIGNAL] = self._send_signal
         device.owners[Kind.PROCESS] = self
         ics.serve(
             GetStartTime.answered_by(self._answer_start_time),

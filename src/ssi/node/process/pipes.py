@@ -16,7 +16,7 @@ from ssi.common.wire import Natural, Record
 from ssi.node.base import features
 from ssi.node.base.smallfiles import closing_fd, read_record
 
-_AS_PIPE = 0x40205302
+_CUSE_IOC_AS_PIPE = 0x40205302
 _SHOWN = re.compile(r"^as-pipe:\t(.*)$", re.MULTILINE)
 
 
@@ -43,4 +43,4 @@ def show_as(fd: int, pipe: Pipe | None) -> int:
         return fd
     shown = bytearray(struct.pack("=4Q", pipe.inode, pipe.device, pipe.uid, pipe.gid))
     with closing_fd(fd):
-        return int(fcntl.ioctl(fd, _AS_PIPE, shown))
+        return int(fcntl.ioctl(fd, _CUSE_IOC_AS_PIPE, shown))

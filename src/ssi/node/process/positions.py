@@ -15,7 +15,8 @@ from pathlib import Path
 from ssi.node.process.device import duplicated
 
 MOST = 2**64
-_SHARE, _FIND = 0xC0084701, 0x80084702
+_GFS2_IOC_SHARE_POS = 0xC0084701
+_GFS2_IOC_FIND_POS = 0x80084702
 _NUMBER = struct.Struct("=Q")
 
 
@@ -24,18 +25,18 @@ def share(fd: int, number: int = 0) -> int:
 
     With a `number`, the file joins the shared position of that number.
     """
-    (given,) = _NUMBER.unpack(fcntl.ioctl(fd, _SHARE, _NUMBER.pack(number)))
+    (given,) = _NUMBER.unpack(fcntl.ioctl(fd, _GFS2_IOC_SHARE_POS, _NUMBER.pack(number)))
     return int(given)
 
 
 def share_of(pid: int, fd: int) -> int:
     """Return the number of the position of a process's file; 0 if it has none, as on a tmpfs."""
-    return _ask(pid, fd, _SHARE)
+    return _ask(pid, fd, _GFS2_IOC_SHARE_POS)
 
 
 def find_of(pid: int, fd: int) -> int:
     """Return the number of the position that a process's file shares already, or 0."""
-    return _ask(pid, fd, _FIND)
+    return _ask(pid, fd, _GFS2_IOC_FIND_POS)
 
 
 def refresh_all(pid: int) -> None:

@@ -32,7 +32,8 @@ from ssi.node.process.orders import BACKGROUND, Order
 from ssi.node.process.orders import Flag as OrderFlag
 from ssi.node.process.standins import StandIns
 
-TIOCGPGRP, TIOCSPGRP = 0x540F, 0x5410
+TIOCGPGRP = 0x540F
+TIOCSPGRP = 0x5410
 OR_OWN = b"own\0"
 """Behind a group's number: the ghost gives the terminal to its own group if it knows none of that
 number, as the group is of the body's node only."""

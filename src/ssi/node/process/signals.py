@@ -24,11 +24,11 @@ _INFO = struct.Struct("=iiiiiIq")
 
 _NUMBER = struct.Struct("=i")
 
-QUEUED = -1  # SI_QUEUE
+SI_QUEUE = -1
 MAX_SIGNAL = signal.NSIG - 1
 
-SEND = 424  # pidfd_send_signal
-SEND_TO_THREAD = 297  # rt_tgsigqueueinfo
+SYS_PIDFD_SEND_SIGNAL = 424
+SYS_RT_TGSIGQUEUEINFO = 297
 
 
 class Sending(Record):
@@ -45,7 +45,7 @@ class Sending(Record):
 
 
 def make_info(
-    number: int, sender: int, uid: int, value: int = 0, *, code: int = QUEUED, error: int = 0
+    number: int, sender: int, uid: int, value: int = 0, *, code: int = SI_QUEUE, error: int = 0
 ) -> bytes:
     """Return a siginfo."""
     return _INFO.pack(number, error, code, 0, sender, uid, value).ljust(INFO_SIZE, b"\0")
@@ -77,11 +77,13 @@ def send(sending: Sending, *, session: int = 0) -> None:
 
 
 def deliver(
-    pid: int, number: int, sender: int, uid: int, value: int, *, code: int = QUEUED
+    pid: int, number: int, sender: int, uid: int, value: int, *, code: int = SI_QUEUE
 ) -> None:
     """Forward a signal that another process received, with its siginfo; raises OSError."""
     with closing_fd(os.pidfd_open(pid)) as fd:
-        syscall(SEND, fd, number, make_info(number, sender, uid, value, code=code), 0)
+        syscall(
+            SYS_PIDFD_SEND_SIGNAL, fd, number, make_info(number, sender, uid, value, code=code), 0
+        )
 
 
 def _check(sending: Sending, session: int) -> None:
@@ -101,6 +103,6 @@ def _deliver(fd: int, sending: Sending) -> None:
         # Only the kernel may set SI_USER for another sender; the sender's PID and user are right.
         info = make_info(sending.number, sending.caller.pid, sending.caller.uids[0])
     if sending.thread:
-        syscall(SEND_TO_THREAD, sending.pid, sending.thread, sending.number, info)
+        syscall(SYS_RT_TGSIGQUEUEINFO, sending.pid, sending.thread, sending.number, info)
     else:
-        syscall(SEND, fd, sending.number, info, 0)
+        syscall(SYS_PIDFD_SEND_SIGNAL, fd, sending.number, info, 0)

@@ -9,7 +9,9 @@ from ssi.common.wire import Natural, Record
 from ssi.node.base.processes import read_status
 from ssi.node.process.waking import queue_continue
 
-_SET_STOP, _SET_CONTINUATION, _SEEM_STOPPED = 0x552, 0x553, 0x554
+_SET_STOP = 0x552
+_SET_CONTINUATION = 0x553
+_SEEM_STOPPED = 0x554
 
 
 class Stops(Record):

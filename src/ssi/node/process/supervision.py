@@ -46,7 +46,8 @@ from ssi.node.userland.launcher import Launcher, Program
 from ssi.node.userland.root import SYSROOT
 
 # PIDFD_GET_INFO, since Linux 6.15 with the exit status of a process that has been reaped.
-_GET_INFO, _HAS_EXIT = 0xC040FF0B, 8
+_PIDFD_GET_INFO = 0xC040FF0B
+_PIDFD_INFO_EXIT = 8
 _INFO = struct.Struct("=Q52xi")
 
 
@@ -113,8 +114,10 @@ def _read_exit(process: Process, pidfd: int) -> int | None:
         if fields[STATE] in "ZX" and int(fields[START]) == process.start_time:
             return int(fields[EXIT_CODE])
     with contextlib.suppress(OSError):
-        known, status = _INFO.unpack(fcntl.ioctl(pidfd, _GET_INFO, _INFO.pack(_HAS_EXIT, 0)))
-        return int(status) if known & _HAS_EXIT else None
+        known, status = _INFO.unpack(
+            fcntl.ioctl(pidfd, _PIDFD_GET_INFO, _INFO.pack(_PIDFD_INFO_EXIT, 0))
+        )
+        return int(status) if known & _PIDFD_INFO_EXIT else None
     return None
 
 

@@ -21,7 +21,7 @@ from ssi.node.process.location import Locator
 from ssi.node.userland.command import start_in_userland
 from ssi.node.userland.launcher import Launcher, Program
 
-PTRACE = 101  # x86-64
+SYS_PTRACE = 101  # x86-64
 STDERR = 2
 SAYS_S = 2.0
 
@@ -34,7 +34,7 @@ class Tracers:
         self._locator = locator
         self._launcher = launcher
         self._tasks = Tasks()
-        foreign.judges[PTRACE] = self._judge
+        foreign.judges[SYS_PTRACE] = self._judge
 
     async def _judge(self, call: HeldCall) -> Verdict:
         pid = call.int_at(1)

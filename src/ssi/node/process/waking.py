@@ -15,8 +15,8 @@ from ssi.node.process.orders import OWN_SIGNAL
 from ssi.node.process.signals import make_info
 
 PROGRAM = "/usr/bin/onnode"
-_QUEUEINFO = 129  # x86-64
-_QUIETLY = 0x551
+_SYS_RT_SIGQUEUEINFO = 129  # x86-64
+_CONTINUE_QUIETLY = 0x551
 """The si_errno of a SIGCONT that the parent does not hear of (continue-quietly.patch)."""
 
 
@@ -55,11 +55,11 @@ def is_stopped(pid: int) -> bool:
 
 def wake(pid: int, *, quietly: bool = True) -> None:
     """Send a SIGCONT that the ghost does not forward; `quietly` the parent hears nothing of it."""
-    queue_continue(pid, _QUIETLY if quietly else 0)
+    queue_continue(pid, _CONTINUE_QUIETLY if quietly else 0)
 
 
 def queue_continue(pid: int, how: int, value: int = OWN_SIGNAL) -> None:
     """Queue a SIGCONT whose si_errno is `how`, unless the process is gone."""
     info = make_info(signal.SIGCONT, os.getpid(), 0, value, error=how)
     with contextlib.suppress(ProcessLookupError):
-        syscall(_QUEUEINFO, pid, signal.SIGCONT, info)
+        syscall(_SYS_RT_SIGQUEUEINFO, pid, signal.SIGCONT, info)

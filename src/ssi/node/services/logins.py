@@ -27,7 +27,8 @@ LOOK_S = 0.5
 """ssid polls: an inotify watch on the root would be a request to ssid itself."""
 
 UTMP = struct.Struct("=h2xi32s4x32s256s8xI40x")
-LOGIN_PROCESS, USER_PROCESS = 6, 7
+LOGIN_PROCESS = 6
+USER_PROCESS = 7
 MAX_RECORDS = 4096
 NOBODY = 65534
 

@@ -17,8 +17,11 @@ from ssi.node.userland.root import USERLAND, call_mount
 
 T = TypeVar("T")
 
-_CLONE_FS, _CLONE_NEWNS = 0x200, 0x20000
-_MS_BIND, _MS_SLAVE, _MNT_DETACH = 0x1000, 0x80000, 2
+_CLONE_FS = 0x200
+_CLONE_NEWNS = 0x20000
+_MS_BIND = 0x1000
+_MS_SLAVE = 0x80000
+_MNT_DETACH = 2
 
 
 def _show_one_run(*, own: bool) -> None:

@@ -21,18 +21,25 @@ from ssi.node.userland.root import GFS2, SYSROOT, is_mounted, run
 
 META = Path("/run/ssi/meta")
 
-_GET_FLAGS, _SET_FLAGS, _JOURNALED = 0x80086601, 0x40086602, 0x4000
-_MAGIC, _LOG_HEADER, _QUOTA_CHANGES, _UNMOUNTED = 0x01161970, 8, 14, 1
+_FS_IOC_GETFLAGS = 0x80086601
+_FS_IOC_SETFLAGS = 0x40086602
+_FS_JOURNAL_DATA_FL = 0x4000
+_GFS2_MAGIC = 0x01161970
+_GFS2_METATYPE_LH = 8
+_GFS2_METATYPE_QC = 14
+_GFS2_LOG_HEAD_UNMOUNT = 1
 _BUFFER_BYTES = _QUOTA_BYTES = 1 << 20
 
 
 def _render_head(kind: int) -> bytes:
-    return struct.pack(">II8xI4x", _MAGIC, kind, 100 * kind)
+    return struct.pack(">II8xI4x", _GFS2_MAGIC, kind, 100 * kind)
 
 
 def render_log_header(number: int) -> bytes:
     """Return the beginning of a clean journal's block, in the format without a second checksum."""
-    header = _render_head(_LOG_HEADER) + struct.pack(">QI4xI", number, _UNMOUNTED, number)
+    header = _render_head(_GFS2_METATYPE_LH) + struct.pack(
+        ">QI4xI", number, _GFS2_LOG_HEAD_UNMOUNT, number
+    )
     return header + zlib.crc32(header + bytes(4)).to_bytes(4)
 
 
@@ -42,9 +49,9 @@ def _make(path: Path, size: int, blocks: Iterable[bytes], *, journaled: bool) ->
     new.unlink(missing_ok=True)
     new.touch(0o600)
     with new.open("r+b", buffering=_BUFFER_BYTES) as file:
-        [flags] = struct.unpack("i", fcntl.ioctl(file, _GET_FLAGS, bytes(4)))
-        flags = flags | _JOURNALED if journaled else flags & ~_JOURNALED
-        fcntl.ioctl(file, _SET_FLAGS, struct.pack("i", flags))
+        [flags] = struct.unpack("i", fcntl.ioctl(file, _FS_IOC_GETFLAGS, bytes(4)))
+        flags = flags | _FS_JOURNAL_DATA_FL if journaled else flags & ~_FS_JOURNAL_DATA_FL
+        fcntl.ioctl(file, _FS_IOC_SETFLAGS, struct.pack("i", flags))
         if not journaled:
             os.posix_fallocate(file.fileno(), 0, size)
         file.writelines(blocks)
@@ -61,7 +68,7 @@ def _add_missing(wanted: int) -> None:
         for name, size in ("inum_range", 16), ("statfs_change", 24):
             _make(others / f"{name}{number}", size, [bytes(size)], journaled=True)
         size = _QUOTA_BYTES
-        changes = [_render_head(_QUOTA_CHANGES).ljust(block, b"\0")] * (size // block)
+        changes = [_render_head(_GFS2_METATYPE_QC).ljust(block, b"\0")] * (size // block)
         _make(others / f"quota_change{number}", size, changes, journaled=False)
         size = (journals / "journal0").stat().st_size
         headers = (render_log_header(one).ljust(block, b"\0") for one in range(size // block))

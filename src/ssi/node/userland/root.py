@@ -29,7 +29,9 @@ GFS2 = Path("/sys/fs/gfs2")
 DEVICE = os.makedev(98, 0)
 """The root's st_dev on all nodes: that of a virtual node's first disk."""
 
-MS_RDONLY, MS_REMOUNT, MS_NOATIME = 1, 32, 1024
+MS_RDONLY = 1
+MS_REMOUNT = 32
+MS_NOATIME = 1024
 
 BLOCKS = Path("/sys/block")
 LOOP_CLR_FD = 0x4C01

@@ -22,14 +22,16 @@ from ssi.node.userland.root import SYSROOT
 _NAME = struct.Struct("=II8I")
 SIZE = _NAME.size
 
-_OPENAT2, _RESOLVE_IN_ROOT = 437, 0x10
+_SYS_OPENAT2 = 437
+_RESOLVE_IN_ROOT = 0x10
 MAX_CONFIGURATION = 1 << 20
 
 _UNLINKED = 12
 """The type of a deleted file's handle (gfs2-open-unlinked.patch)."""
 FREES_S = 10.0
 
-_AT_FDCWD, _AT_SYMLINK_FOLLOW = -100, 0x400
+_AT_FDCWD = -100
+_AT_SYMLINK_FOLLOW = 0x400
 _MOST_BYTES = 128
 
 
@@ -111,7 +113,7 @@ def _open_in_root(path: str) -> contextlib.AbstractContextManager[int]:
     with open_root() as root:
         while True:
             with contextlib.suppress(BlockingIOError):  # a rename has raced with ".."
-                return closing_fd(syscall(_OPENAT2, root, os.fsencode(path), how, len(how)))
+                return closing_fd(syscall(_SYS_OPENAT2, root, os.fsencode(path), how, len(how)))
 
 
 def read_configuration(path: str) -> str:

@@ -16,7 +16,8 @@ from ssi.common.wire import CHUNK, Value
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_writable
 
-TIOCVHANGUP, TIOCGPTPEER = 0x5437, 0x5441
+TIOCVHANGUP = 0x5437
+TIOCGPTPEER = 0x5441
 
 OUTPUTS = ("stdout", "stderr")
 

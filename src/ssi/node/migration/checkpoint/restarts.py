@@ -62,7 +62,7 @@ logger = logging.getLogger(__name__)
 READY_S = 120.0
 ENDED_S = 3.0
 AGAIN_S = 0.1
-LIMITS = 16
+RLIM_NLIMITS = 16
 STANDARD = 3
 
 Start = Callable[[int, str], Awaitable[int]]
@@ -274,7 +274,7 @@ def check_process(pid: int, caller: Caller) -> None:
 
 def lower_limits(pid: int, parent: int) -> None:
     """Lower the limits of a held process to the limits of `parent`; raises OSError."""
-    for number in range(LIMITS):
+    for number in range(RLIM_NLIMITS):
         most = resource.prlimit(parent, number)[1]
         own = resource.prlimit(pid, number)
         lowered = tuple(min(value, most, key=_as_limit) for value in own)

@@ -37,7 +37,8 @@ LOCKSPACE = "root"
 
 QUEUED_S = 30.0
 
-FLOCK, FCNTL = 73, 72  # x86-64
+SYS_FLOCK = 73  # x86-64
+SYS_FCNTL = 72
 _F_OFD_SETLKW = 38
 _LOCK = re.compile(r"^lock:\s+\d+: (\w+)\s+\w+\s+\w+ \S+ [0-9a-f]+:[0-9a-f]+:(\d+) ", re.MULTILINE)
 _WAITING = re.compile(r"^(\d+) .* nodeid (\d+) pid (\d+) .*\bWAITING\b", re.MULTILINE)
@@ -86,9 +87,9 @@ def find_obstacles(pid: int) -> Iterator[str]:
 
 
 def _waits(number: int, operation: int) -> bool:
-    if number == FLOCK:
+    if number == SYS_FLOCK:
         return not operation & fcntl.LOCK_NB
-    return number == FCNTL and operation in {fcntl.F_SETLKW, _F_OFD_SETLKW}
+    return number == SYS_FCNTL and operation in {fcntl.F_SETLKW, _F_OFD_SETLKW}
 
 
 def find_waiting() -> list[tuple[int, int, int]]:
@@ -153,7 +154,7 @@ class Locks:
         async with asyncio.timeout(QUEUED_S):
             while True:
                 waiting = await asyncio.to_thread(find_waiting)
-                in_line = {pid for pid, _, number in waiting if number == FLOCK}
+                in_line = {pid for pid, _, number in waiting if number == SYS_FLOCK}
                 in_line |= {one.pid for one in await _list_queued() if one.node == self._rpc.node}
                 if all(taker.ended.is_set() or taker.pid in in_line for taker in takers):
                     return

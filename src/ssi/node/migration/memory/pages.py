@@ -28,8 +28,9 @@ _WORD = struct.Struct("=I")
 
 _PAGEMAP_MAGIC = 0x56084025
 _PAGE = mmap.PAGESIZE
-_FALLOCATE = 285  # x86-64
-_PUNCH_HOLE = 3  # with FALLOC_FL_KEEP_SIZE
+_SYS_FALLOCATE = 285  # x86-64
+_FALLOC_FL_KEEP_SIZE = 1
+_FALLOC_FL_PUNCH_HOLE = 2
 
 _COMMAND_BITS, _TYPE_BITS = 16, 8
 _PRESENT = 4
@@ -136,7 +137,13 @@ class _Memory:
         while self._placed < end:
             size = min(end - self._placed, STEP)
             self._placed += os.sendfile(self._pages.fileno(), self._spool, self._placed, size)
-            syscall(_FALLOCATE, self._spool, _PUNCH_HOLE, 0, self._placed)
+            syscall(
+                _SYS_FALLOCATE,
+                self._spool,
+                _FALLOC_FL_PUNCH_HOLE | _FALLOC_FL_KEEP_SIZE,
+                0,
+                self._placed,
+            )
 
     def close(self) -> None:
         """Truncate the image to its pages; remove the image if `begin` was never called."""

@@ -24,7 +24,8 @@ from ssi.node.migration.obstacles.sockets import ask_unix
 from ssi.node.process.descriptors import list_open
 from ssi.node.process.device import duplicated_socket
 
-_SEND_BUFFER_FORCE, _PEEK_OFFSET = 32, 42
+_SO_SNDBUFFORCE = 32
+_SO_PEEK_OFF = 42
 _SIZE_ONLY = socket.MSG_PEEK | socket.MSG_TRUNC | socket.MSG_DONTWAIT
 
 
@@ -64,11 +65,11 @@ def _read_charge(sender: socket.socket) -> int:
 def _list_sizes(receiver: socket.socket) -> list[int]:
     """Return the sizes of the unread messages, up to the first empty one that the kernel shows."""
     sizes, offset = [], 0
-    before = receiver.getsockopt(socket.SOL_SOCKET, _PEEK_OFFSET)
+    before = receiver.getsockopt(socket.SOL_SOCKET, _SO_PEEK_OFF)
     with contextlib.ExitStack() as stack, contextlib.suppress(BlockingIOError):
-        stack.callback(receiver.setsockopt, socket.SOL_SOCKET, _PEEK_OFFSET, before)
+        stack.callback(receiver.setsockopt, socket.SOL_SOCKET, _SO_PEEK_OFF, before)
         while True:
-            receiver.setsockopt(socket.SOL_SOCKET, _PEEK_OFFSET, offset)
+            receiver.setsockopt(socket.SOL_SOCKET, _SO_PEEK_OFF, offset)
             if not (size := receiver.recv_into(bytearray(1), 1, _SIZE_ONLY)):
                 break
             sizes.append(size)
@@ -81,7 +82,7 @@ def _measure_charge(sizes: list[int]) -> int:
     total = 0
     sender, receiver = socket.socketpair(type=socket.SOCK_DGRAM)
     with sender, receiver:
-        sender.setsockopt(socket.SOL_SOCKET, _SEND_BUFFER_FORCE, max(sizes, default=0))
+        sender.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, max(sizes, default=0))
         for size in sizes:
             sender.send(bytes(size))
             total += _read_charge(sender)

@@ -85,7 +85,7 @@ _CHANGED = frozenset({errno.ENOENT, errno.EBADF, errno.ENOTSOCK, errno.EOPNOTSUP
 """The errors if a running process closes or reuses a descriptor during its inspection."""
 _SYSV = re.compile(r"/SYSV[0-9a-f]{8}|(/sysroot)?/cluster/sysv\.")
 _LINE = re.compile(r"\S+ \S+ \S+ (\S+) \S+ +(/.*)")
-_KERNEL_THREAD = 0x200000
+_PF_KTHREAD = 0x200000
 _ELF_32 = b"\x7fELF\x01"
 _SENT_NONE = re.compile(r"scm_fds:\s*0$", re.MULTILINE)
 _FOR_THE_TERMINAL = {21: "SIGTTIN", 22: "SIGTTOU"}
@@ -138,7 +138,7 @@ class Obstacles:
         return found
 
     def _inspect(self, pid: int, tracer: int, *, to_leave: bool) -> list[str]:
-        if pid < RANGE or has_flag(pid, _KERNEL_THREAD):
+        if pid < RANGE or has_flag(pid, _PF_KTHREAD):
             return [f"the process belongs to node{self._locator.node} alone"]
         usual = find_usual(self._locator.stand_ins.visitors, tracer)
         if not to_leave:

@@ -16,10 +16,10 @@ from ssi.node.process.descriptors import compare
 TABLE = Path("/proc/sysvipc/sem")
 MOST = 32000
 
-_SEMCTL = 66  # x86-64
-_SAME_UNDO = 6  # KCMP_SYSVSEM
+_SYS_SEMCTL = 66  # x86-64
+_KCMP_SYSVSEM = 6
 _INIT = 1
-_GET_UNDO = 21  # image/kernel/patches/sem-undo-sums.patch
+_GETUNDO = 21  # image/kernel/patches/sem-undo-sums.patch
 
 
 def find_obstacles(pid: int) -> Iterator[str]:
@@ -32,7 +32,7 @@ def find_obstacles(pid: int) -> Iterator[str]:
 
 def _has_list(pid: int) -> bool:
     """Return whether a process has ever used SEM_UNDO, or has had threads. init has not."""
-    return compare(pid, _INIT, _SAME_UNDO) > 0
+    return compare(pid, _INIT, _KCMP_SYSVSEM) > 0
 
 
 def _list_sets() -> list[tuple[int, int]]:
@@ -47,5 +47,5 @@ def _owes(pid: int, identifier: int, count: int) -> bool:
     room = array.array("i", bytes(8 * min(count, MOST)))
     address, _ = room.buffer_info()
     # The C library hands on no address for a command that it does not know.
-    words = map(ctypes.c_long, (_SEMCTL, identifier, pid, _GET_UNDO, address))
+    words = map(ctypes.c_long, (_SYS_SEMCTL, identifier, pid, _GETUNDO, address))
     return LIBC.syscall(*words) >= 0 and any(room[count:])

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.node.base.smallfiles import read_bytes
-from ssi.node.process.descriptors import SAME_FILE, OpenFiles, compare, list_open, list_others
+from ssi.node.process.descriptors import KCMP_FILE, OpenFiles, compare, list_open, list_others
 from ssi.node.process.jobcontrol import parent_of
 
 SETTLE_S = 0.1
@@ -34,11 +34,13 @@ COUNTERS = {
 _ANONYMOUS, _MEMORY_FILE, _DELETED = "/dev/zero (deleted)", "/memfd:", " (deleted)"
 _MAPPING = re.compile(rb"^\S+ ...s \S+ (\S+ \d+) +(/.*)$", re.MULTILINE)
 
-_VM, _FILES, _DIRECTORY = 1, 2, 3  # KCMP_*
+_KCMP_VM = 1
+_KCMP_FILES = 2
+_KCMP_FS = 3
 _TABLES = {
-    _VM: "its memory",
-    _FILES: "its table of descriptors",
-    _DIRECTORY: "its working directory",
+    _KCMP_VM: "its memory",
+    _KCMP_FILES: "its table of descriptors",
+    _KCMP_FS: "its working directory",
 }
 
 
@@ -80,12 +82,12 @@ def _inspect(pid: int) -> Iterator[tuple[str, int]]:
         same = next((kind for kind in _TABLES if compare(pid, other, kind) == 0), None)
         if same:
             yield _TABLES[same], other
-        if same == _VM or not (counters or memory):
+        if same == _KCMP_VM or not (counters or memory):
             continue
         opened = list_open(other)
         for theirs, name in opened if counters else ():
             if _kind_of(name) in COUNTERS:
-                fd = ordered.find(functools.partial(compare, pid, other, SAME_FILE, second=theirs))
+                fd = ordered.find(functools.partial(compare, pid, other, KCMP_FILE, second=theirs))
                 if fd is not None:
                     yield f"descriptor {fd} is {COUNTERS[counters[fd]]}", other
         with contextlib.suppress(OSError):  # the other process has ended

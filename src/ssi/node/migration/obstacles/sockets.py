@@ -13,16 +13,20 @@ from ssi.common.wire import Value
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
 from ssi.node.base.smallfiles import read_text
-from ssi.node.objects.unix.bound import LISTENS, list_reports
+from ssi.node.objects.unix.bound import TCP_LISTEN, list_reports
 from ssi.node.process.descriptors import list_open
 
 NETWORK = Path("/proc/net")
 """The tables of this daemon's network name space, which is the userland's."""
 
-_SHOW = 1 | 4 | 16
-"""A socket's name, peer and queues."""
-_SHOW_PEER = 4
-_NAME, _PEER, _QUEUES, _HALVES = 0, 2, 4, 6
+_UDIAG_SHOW_NAME = 1
+_UDIAG_SHOW_PEER = 4
+_UDIAG_SHOW_RQLEN = 16
+_SHOW = _UDIAG_SHOW_NAME | _UDIAG_SHOW_PEER | _UDIAG_SHOW_RQLEN
+_UNIX_DIAG_NAME = 0
+_UNIX_DIAG_PEER = 2
+_UNIX_DIAG_RQLEN = 4
+_UNIX_DIAG_SHUTDOWN = 6
 
 _NUMBER = struct.Struct("=I")
 
@@ -50,7 +54,7 @@ def _describe_inet(protocol: str, inode: int) -> str:
             continue
         local, remote = (int(address.rpartition(":")[2], 16) for address in fields[1:3])
         name = protocol.removesuffix("v6")
-        if int(fields[3], 16) == LISTENS and name == "TCP":
+        if int(fields[3], 16) == TCP_LISTEN and name == "TCP":
             return f"a TCP socket that listens on port {local}"
         if remote:
             return f"a {name} socket from port {local} to port {remote}"
@@ -60,7 +64,7 @@ def _describe_inet(protocol: str, inode: int) -> str:
 
 def _describe_unix(inode: int, own: Collection[int], *, to_leave: bool) -> str:
     socket_ = ask_unix(inode)
-    if socket_.state == LISTENS:
+    if socket_.state == TCP_LISTEN:
         return "a Unix socket that listens"
     is_server = socket_.name and socket_.kind == socket.SOCK_DGRAM
     if to_leave and is_server and (clients := find_clients(inode) - set(own)):
@@ -102,7 +106,11 @@ class Socket(Value):
 def find_clients(inode: int) -> set[int]:
     """Return the Unix sockets of this node that are connected to the socket with `inode`."""
     peer = _NUMBER.pack(inode)
-    return {one.inode for one in list_reports(_SHOW_PEER) if one.attributes[_PEER] == peer}
+    return {
+        one.inode
+        for one in list_reports(_UDIAG_SHOW_PEER)
+        if one.attributes[_UNIX_DIAG_PEER] == peer
+    }
 
 
 def name_owner(inodes: Collection[int]) -> str:
@@ -119,14 +127,16 @@ def ask_unix(inode: int) -> Socket:
     """Return the kernel's description of the Unix socket with `inode`."""
     for one in list_reports(_SHOW, inode):
         more = one.attributes
-        peer, unread = (int.from_bytes(more[key][:4], "little") for key in (_PEER, _QUEUES))
+        peer, unread = (
+            int.from_bytes(more[key][:4], "little") for key in (_UNIX_DIAG_PEER, _UNIX_DIAG_RQLEN)
+        )
         return Socket(
             one.kind,
             one.state,
             peer,
-            left=bool(more[_PEER]) and not peer,
-            name=_read_name(more[_NAME]),
-            halves=int.from_bytes(more[_HALVES], "little"),
+            left=bool(more[_UNIX_DIAG_PEER]) and not peer,
+            name=_read_name(more[_UNIX_DIAG_NAME]),
+            halves=int.from_bytes(more[_UNIX_DIAG_SHUTDOWN], "little"),
             unread=unread,
         )
     return Socket()

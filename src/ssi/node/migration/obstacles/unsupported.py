@@ -32,12 +32,12 @@ _IN_FLIGHT = re.compile(r"scm_fds:\s*([1-9]\d*)")
 _UDP_CORK = 1
 _MINOR_BITS = 20
 """Of a device number in fdinfo."""
-_EPOLL_TARGET = 7  # KCMP_EPOLL_TFD
+_KCMP_EPOLL_TFD = 7
 
 _SCAN = struct.Struct("=12Q")
 _REGION = 3 * 8
-_SCAN_PAGES = 0xC0606610
-_GUARDED = 1 << 8
+_PAGEMAP_SCAN = 0xC0606610
+_PAGE_IS_GUARD = 1 << 8
 _END = re.compile(r"^[0-9a-f]+-([0-9a-f]+) ", re.MULTILINE)
 _KERNELS = 1 << 47
 
@@ -106,7 +106,7 @@ def _find_in_epoll(pid: int, fd: int, ordered: OpenFiles) -> Iterator[str]:
     for polled in _POLLED.findall(_read_info(pid, fd)):
         slot = struct.pack("=3I", fd, int(polled), seen[polled])
         seen[polled] += 1
-        compared = functools.partial(compare, pid, pid, _EPOLL_TARGET, second=slot)
+        compared = functools.partial(compare, pid, pid, _KCMP_EPOLL_TFD, second=slot)
         # The polled file still has its descriptor number, or has another number by now.
         if compared(int(polled)) != 0 and ordered.find(compared) is None:
             yield (
@@ -137,11 +137,22 @@ def _has_guarded_pages(pid: int) -> bool:
     if not top:
         raise ProcessLookupError(errno.ESRCH, f"process {pid} is ending")
     asked = _SCAN.pack(
-        _SCAN.size, 0, 0, top, 0, ctypes.addressof(region), 1, 1, 0, _GUARDED, 0, _GUARDED
+        _SCAN.size,
+        0,
+        0,
+        top,
+        0,
+        ctypes.addressof(region),
+        1,
+        1,
+        0,
+        _PAGE_IS_GUARD,
+        0,
+        _PAGE_IS_GUARD,
     )
     with Path(f"/proc/{pid}/pagemap").open("rb", buffering=0) as pages:
         try:
-            return bool(fcntl.ioctl(pages, _SCAN_PAGES, bytearray(asked)))
+            return bool(fcntl.ioctl(pages, _PAGEMAP_SCAN, bytearray(asked)))
         except OSError as error:
             if error.errno in {errno.EINVAL, errno.ENOTTY}:
                 return False  # this kernel has no guarded pages

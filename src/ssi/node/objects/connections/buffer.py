@@ -18,15 +18,23 @@ CAPACITY = 5000
 """The most packets that the device holds; the senders repeat further packets."""
 
 _TUN = "/dev/net/tun"
-_SET_DEVICE, _SET_PERSISTENT = 0x400454CA, 0x400454CB
-_TUN_WITHOUT_HEAD = 0x1001
-_SET_FLAGS, _SET_MTU, _SET_QUEUE_LENGTH = 0x8914, 0x8922, 0x8943
-_UP_AND_RUNS = 0x41
+_TUNSETIFF = 0x400454CA
+_TUNSETPERSIST = 0x400454CB
+_IFF_TUN = 1
+_IFF_NO_PI = 0x1000
+_SIOCSIFFLAGS = 0x8914
+_SIOCSIFMTU = 0x8922
+_SIOCSIFTXQLEN = 0x8943
+_IFF_UP = 1
+_IFF_RUNNING = 0x40
 _NAME = struct.Struct("16sH22x")
 _NUMBER = struct.Struct("16si20x")
 _MTU = 65535
 _MOST = 1 << 17
-_FLAGS, _SYN, _RESET, _ACK = 13, 0x02, 0x04, 0x10
+_FLAGS = 13
+_TH_SYN = 0x02
+_TH_RST = 0x04
+_TH_ACK = 0x10
 
 
 def drop_stale(packets: Iterable[bytes]) -> list[bytes]:
@@ -37,9 +45,11 @@ def drop_stale(packets: Iterable[bytes]) -> list[bytes]:
     first: dict[object, bytes] = {}
     for index, packet in enumerate(packets):
         flags, ends, sequence = _read_segment(packet)
-        if flags & _RESET:
+        if flags & _TH_RST:
             first.pop((ends, (sequence - 1) % 2**32), None)
-        first.setdefault((ends, sequence) if flags & (_SYN | _ACK) == _SYN else index, packet)
+        first.setdefault(
+            (ends, sequence) if flags & (_TH_SYN | _TH_ACK) == _TH_SYN else index, packet
+        )
     return list(first.values())
 
 
@@ -70,12 +80,12 @@ class PacketBuffer:
         file = os.open(_TUN, os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
         name = DEVICE.encode()
         try:
-            fcntl.ioctl(file, _SET_DEVICE, _NAME.pack(name, _TUN_WITHOUT_HEAD))
-            fcntl.ioctl(file, _SET_PERSISTENT, 1)
+            fcntl.ioctl(file, _TUNSETIFF, _NAME.pack(name, _IFF_TUN | _IFF_NO_PI))
+            fcntl.ioctl(file, _TUNSETPERSIST, 1)
             with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
-                fcntl.ioctl(line, _SET_QUEUE_LENGTH, _NUMBER.pack(name, CAPACITY))
-                fcntl.ioctl(line, _SET_MTU, _NUMBER.pack(name, _MTU))
-                fcntl.ioctl(line, _SET_FLAGS, _NAME.pack(name, _UP_AND_RUNS))
+                fcntl.ioctl(line, _SIOCSIFTXQLEN, _NUMBER.pack(name, CAPACITY))
+                fcntl.ioctl(line, _SIOCSIFMTU, _NUMBER.pack(name, _MTU))
+                fcntl.ioctl(line, _SIOCSIFFLAGS, _NAME.pack(name, _IFF_UP | _IFF_RUNNING))
         except OSError:
             os.close(file)
             raise

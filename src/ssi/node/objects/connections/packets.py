@@ -31,7 +31,7 @@ class Packets:
         if self._is_there:
             return
         try:
-            line.ask(nftables.GET_TABLE, nftables.HEAD + nftables.string(1, TABLE))
+            line.ask(nftables.NFT_MSG_GETTABLE, nftables.HEAD + nftables.string(1, TABLE))
         except FileNotFoundError:
             line.change(describe_table())
         self._is_there = True
@@ -47,11 +47,13 @@ class Packets:
                 part = listed[start : start + _AT_ONCE]
                 keys = [(key, None) for key, _ in part]
                 new = [(key, struct.pack("=I", mark)) for key, mark in part if mark]
-                changes.append((nftables.DESTROY_ELEMENTS, nftables.elements(TABLE, name, keys)))
+                changes.append(
+                    (nftables.NFT_MSG_DESTROYSETELEM, nftables.elements(TABLE, name, keys))
+                )
                 if new:
                     changes.append(
                         (
-                            nftables.NEW_ELEMENTS,
+                            nftables.NFT_MSG_NEWSETELEM,
                             nftables.elements(TABLE, name, new, lasts_ms=lasts_ms),
                         )
                     )

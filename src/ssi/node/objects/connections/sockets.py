@@ -15,25 +15,34 @@ from ssi.node.objects.connections.connection import NUMBERS, Connection, read_ad
 from ssi.node.process.descriptors import list_open
 from ssi.node.process.device import duplicated_socket
 
-_SOCK_DIAG = 4
-_BY_FAMILY, _DESTROY = 20, 21
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_SOCK_DESTROY = 21
 _ASK = struct.Struct("=BBBxI")
 _ID = struct.Struct(">HH16s16sI8s")
 _REPLY = struct.Struct("=BBBB48sIIIII")
 _ALL = 0xFFFFFFFF
-_REPAIR = 19
+_TCP_REPAIR = 19
 
-_ESTABLISHED, _BEGINS, _SELF_CLOSED, _ENDED = 1, 3, 5, 6
-_UNCONNECTED, _PEER_CLOSED, _LISTENS = 7, 8, 10
+_TCP_ESTABLISHED = 1
+_TCP_SYN_RECV = 3
+_TCP_FIN_WAIT2 = 5
+_TCP_TIME_WAIT = 6
+_TCP_CLOSE = 7
+"""Also the state of a UDP socket that is not connected."""
+_TCP_CLOSE_WAIT = 8
+_TCP_LISTEN = 10
 
 States = Mapping[Protocol, int]
 """Selects sockets: a bit for each wanted state, by protocol."""
 
 EVERY: States = dict.fromkeys(Protocol, _ALL)
-LISTENING: States = {Protocol.TCP: 1 << _LISTENS, Protocol.UDP: 1 << _UNCONNECTED}
-CONNECTED: States = {Protocol.TCP: 0x1FFF & ~(1 << _LISTENS | 1 << _UNCONNECTED | 1 << _ENDED)}
-HALF_CLOSED: States = {Protocol.TCP: 1 << _PEER_CLOSED}
-OPEN: States = {Protocol.TCP: 1 << _ESTABLISHED | 1 << _SELF_CLOSED}
+LISTENING: States = {Protocol.TCP: 1 << _TCP_LISTEN, Protocol.UDP: 1 << _TCP_CLOSE}
+CONNECTED: States = {
+    Protocol.TCP: 0x1FFF & ~(1 << _TCP_LISTEN | 1 << _TCP_CLOSE | 1 << _TCP_TIME_WAIT)
+}
+HALF_CLOSED: States = {Protocol.TCP: 1 << _TCP_CLOSE_WAIT}
+OPEN: States = {Protocol.TCP: 1 << _TCP_ESTABLISHED | 1 << _TCP_FIN_WAIT2}
 """The connections on which the peer may still send."""
 
 
@@ -56,12 +65,12 @@ class Socket(Value):
     @property
     def begins(self) -> bool:
         """Return whether this is an incoming connection in its handshake, not accepted yet."""
-        return self.state == _BEGINS
+        return self.state == _TCP_SYN_RECV
 
     @property
     def listens(self) -> bool:
         """Return whether clients may connect or send to the socket."""
-        unconnected = _LISTENS if self.protocol is Protocol.TCP else _UNCONNECTED
+        unconnected = _TCP_LISTEN if self.protocol is Protocol.TCP else _TCP_CLOSE
         return self.state == unconnected and self.own_port > 0
 
     @property
@@ -84,11 +93,11 @@ def list_all(wanted: States = EVERY) -> Iterator[tuple[int, Socket]]:
 
     A connection that is not accepted yet has inode 0.
     """
-    with Netlink(_SOCK_DIAG) as line:
+    with Netlink(_NETLINK_SOCK_DIAG) as line:
         for protocol, states in wanted.items():
             for family in socket.AF_INET, socket.AF_INET6:
                 question = _ASK.pack(family, NUMBERS[protocol], 0, states) + bytes(_ID.size)
-                for reply in line.dump(_BY_FAMILY, question):
+                for reply in line.dump(_SOCK_DIAG_BY_FAMILY, question):
                     kind, state, _, _, ends, _, unread, _, _, inode = _REPLY.unpack_from(reply)
                     own_port, other_port, own, other, _, _ = _ID.unpack(ends)
                     names = _name(kind, own), own_port, _name(kind, other), other_port
@@ -112,8 +121,8 @@ def resume(pid: int) -> None:
         if one.protocol is Protocol.TCP and not one.listens:
             # The socket may be closed, or the process may have ended.
             with contextlib.suppress(OSError), duplicated_socket(pid, fd) as line:
-                if line.getsockopt(socket.IPPROTO_TCP, _REPAIR):
-                    line.setsockopt(socket.IPPROTO_TCP, _REPAIR, 0)
+                if line.getsockopt(socket.IPPROTO_TCP, _TCP_REPAIR):
+                    line.setsockopt(socket.IPPROTO_TCP, _TCP_REPAIR, 0)
 
 
 def end(connections: Collection[Connection]) -> None:
@@ -125,7 +134,7 @@ def end(connections: Collection[Connection]) -> None:
 
 def destroy(found: Collection[Socket]) -> None:
     """Destroy these sockets; raises OSError."""
-    with Netlink(_SOCK_DIAG) as line:
+    with Netlink(_NETLINK_SOCK_DIAG) as line:
         for one in found:
             with contextlib.suppress(FileNotFoundError):  # the socket has ended by itself
-                line.ask(_DESTROY, one.name)
+                line.ask(_SOCK_DESTROY, one.name)

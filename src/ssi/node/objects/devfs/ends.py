@@ -20,7 +20,7 @@ from ssi.node.porter.porter import Porter
 from ssi.node.process.device import OPEN, RELEASE
 
 FLAGS = os.O_ACCMODE | os.O_NONBLOCK | os.O_SYNC | os.O_DSYNC
-STREAM = 1 << 4
+FOPEN_STREAM = 1 << 4
 """A flag of the reply to an open: the device has no offsets."""
 
 
@@ -41,7 +41,7 @@ class Ends(FarEnds[End]):
 
     async def _open(self, request: Request) -> bytes:
         end = self._find_opened(request.number) or await self._open_there(request)
-        return self._pack_opened(end, STREAM if end.streams else 0)
+        return self._pack_opened(end, FOPEN_STREAM if end.streams else 0)
 
     async def _open_there(self, request: Request) -> End:
         flags, _ = OPEN.unpack_from(request.payload)

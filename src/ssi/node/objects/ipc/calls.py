@@ -21,20 +21,24 @@ from ssi.node.objects.ipc import requests
 from ssi.node.objects.ipc.homes import IpcHomes, key_name
 from ssi.node.objects.ipc.indexes import Indexes
 from ssi.node.objects.ipc.objects import ControlSegment, GetObject, Objects
-from ssi.node.objects.ipc.requests import CREAT, ROOT, SET, STAT, Kind
+from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_SET, IPC_STAT, ROOT, Kind
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.porter.porter import Porter
 from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Listener, Verdict
 
 # x86-64
-SHMGET, SHMAT, SHMCTL = 29, 30, 31
-SEMGET, SEMCTL = 64, 66
-MSGGET, MSGCTL = 68, 71
+SYS_SHMGET = 29
+SYS_SHMAT = 30
+SYS_SHMCTL = 31
+SYS_SEMGET = 64
+SYS_SEMCTL = 66
+SYS_MSGGET = 68
+SYS_MSGCTL = 71
 
 MOST_MEMORY = 2**63 - 1
 
-LIMITS = 3
-"""IPC_INFO: the answer is the same on every node."""
+IPC_INFO = 3
+"""The answer is the same on every node."""
 
 COUNTS = {Kind.SEMAPHORES: 19, Kind.QUEUE: 12, Kind.MEMORY: 14}
 """SEM_INFO and so on."""
@@ -51,8 +55,8 @@ LOCKING = {11, 12}
 SIZE = 112
 """The size of struct shmid_ds."""
 
-RESTARTS_ALWAYS = 513
-"""ERESTARTNOINTR: the call restarts, even after a signal handler."""
+ERESTARTNOINTR = 513
+"""The call restarts, even after a signal handler."""
 
 
 class Calls:
@@ -78,11 +82,11 @@ class Calls:
 
     def serve(self, judges: dict[int, Judge]) -> None:
         """Register the judges of these calls."""
-        for kind, number in zip(Kind, (SEMGET, MSGGET, SHMGET), strict=True):
+        for kind, number in zip(Kind, (SYS_SEMGET, SYS_MSGGET, SYS_SHMGET), strict=True):
             judges[number] = _ours(partial(self._get, kind))
-        for kind, number in zip(Kind, (SEMCTL, MSGCTL, SHMCTL), strict=True):
+        for kind, number in zip(Kind, (SYS_SEMCTL, SYS_MSGCTL, SYS_SHMCTL), strict=True):
             judges[number] = _ours(partial(self._control, kind))
-        judges[SHMAT] = _ours(self._attach)
+        judges[SYS_SHMAT] = _ours(self._attach)
 
     # -- keys ------------------------------------------------------------------------------------
 
@@ -97,7 +101,7 @@ class Calls:
 
         async def find() -> Home | None:
             name = key_name(kind, key)
-            if name not in self._homes.keys.all and not flags & CREAT:
+            if name not in self._homes.keys.all and not flags & IPC_CREAT:
                 raise FileNotFoundError(errno.ENOENT, "no object has this key")
             return await self._homes.keys.claim(name)
 
@@ -131,7 +135,7 @@ class Calls:
                     if verdict := await attempt(home):
                         return verdict
             await self._homes.wait_change()
-        return Verdict(error=RESTARTS_ALWAYS)
+        return Verdict(error=ERESTARTNOINTR)
 
     # -- memory ----------------------------------------------------------------------------------
 
@@ -157,7 +161,7 @@ class Calls:
 
     def _is_local(self, kind: Kind, identifier: int, command: int) -> bool:
         """Return whether a call concerns an unshared local segment; a removal never does."""
-        if kind is not Kind.MEMORY or command not in {SET, STAT} or identifier < 0:
+        if kind is not Kind.MEMORY or command not in {IPC_SET, IPC_STAT} or identifier < 0:
             return False
         home = self._homes.home_of(kind, identifier)
         return home == self._homes.own and not self._segments.is_shared(identifier)
@@ -166,14 +170,14 @@ class Calls:
         self, call: HeldCall, identifier: int, command: int, caller: Caller, address: int
     ) -> Verdict:
         """Ask a segment's home to perform IPC_STAT or IPC_SET, with the buffer at `address`."""
-        data = read_memory(call.thread, address, SIZE) if command == SET else b""
+        data = read_memory(call.thread, address, SIZE) if command == IPC_SET else b""
 
         async def attempt(home: Home) -> Verdict | None:
             request = ControlSegment(home.boot, identifier, command, caller, data)
             if (done := await self._rpc.ask(home.node, request)) is None:
                 return None
             result, status = done
-            return _to_verdict(result, (address, status) if command == STAT else None)
+            return _to_verdict(result, (address, status) if command == IPC_STAT else None)
 
         return await self._at_home(call, partial(self._find_segment, identifier), attempt)
 
@@ -182,7 +186,7 @@ class Calls:
     async def _control(self, kind: Kind, call: HeldCall) -> Verdict:
         at = 2 if kind is Kind.SEMAPHORES else 1
         command, address = call.int_at(at), call.arguments[at + 1]
-        if self._is_local(kind, call.int_at(0), command) or command == LIMITS:
+        if self._is_local(kind, call.int_at(0), command) or command == IPC_INFO:
             return CONTINUE
         if command == COUNTS[kind]:
             highest, data = await self._indexes.count(kind, read_caller(call.thread).pid)
@@ -191,7 +195,7 @@ class Calls:
             return await self._stat_by_index(call, kind, command, address)
         if kind is Kind.MEMORY and command in LOCKING:
             return await self._attach(call)
-        if kind is Kind.MEMORY and command in {SET, STAT}:
+        if kind is Kind.MEMORY and command in {IPC_SET, IPC_STAT}:
             caller = read_caller(call.thread)
             return await self._control_memory(call, call.int_at(0), command, caller, address)
         return Verdict(error=errno.EINVAL)
@@ -207,9 +211,9 @@ class Calls:
             return Verdict(error=errno.EINVAL)
         reader = ROOT if command == BY_INDEX_ANY[kind] else caller
         if kind is Kind.MEMORY:
-            verdict = await self._control_memory(call, found, STAT, reader, address)
+            verdict = await self._control_memory(call, found, IPC_STAT, reader, address)
         else:
-            frame = requests.control(kind, found, STAT, reader)
+            frame = requests.control(kind, found, IPC_STAT, reader)
             done = await self._porter.ask(home.owner, frame)
             verdict = _to_verdict(done.result, (address, done.data))
         return dataclasses.replace(verdict, result=found)

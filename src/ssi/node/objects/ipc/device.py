@@ -22,17 +22,19 @@ DEVICE = Path("/dev/segments")
 MOST = 4096
 """SHMMNI: the most segments that a kernel has."""
 
-_BACK, _MAKE, _HOLD = 0x40085301, 0x40285302, 0x40085303
+_SEGMENTS_BACK = 0x40085301
+_SEGMENTS_MAKE = 0x40285302
+_SEGMENTS_HOLD = 0x40085303
 _SEGMENT = struct.Struct("=ii6IiiQQQqqq")
 _TO_MAKE = struct.Struct("=iii5IQ")
 _PAIR = struct.Struct("=ii")
 
-_RMID = 0
+_IPC_RMID = 0
 Identifier = Annotated[int, range(2**31)]
 Int32 = Annotated[int, range(-(2**31), 2**31)]
 Time = Annotated[int, range(-(2**63), 2**63)]
-DESTROYED = 0o1000
-"""SHM_DEST in the mode: the segment is removed, and lasts until its last detach."""
+SHM_DEST = 0o1000
+"""In the mode: the segment is removed, and lasts until its last detach."""
 
 
 class Segment(Record):
@@ -59,7 +61,7 @@ class Segment(Record):
     @property
     def is_removed(self) -> bool:
         """Whether the segment goes with its last attachment."""
-        return bool(self.mode & DESTROYED)
+        return bool(self.mode & SHM_DEST)
 
     @property
     def used_at(self) -> int:
@@ -85,23 +87,23 @@ class Device:
 
     def back(self, identifier: int, file: int) -> None:
         """Move a local segment into a file and hold the segment; blocks, and raises OSError."""
-        fcntl.ioctl(self.fd, _BACK, _PAIR.pack(identifier, file))
+        fcntl.ioctl(self.fd, _SEGMENTS_BACK, _PAIR.pack(identifier, file))
 
     def make(self, one: Segment, file: int) -> None:
         """Create a foreign segment here, or update its permissions; raises OSError."""
         packed = _TO_MAKE.pack(
             one.id, file, one.key, one.mode, one.uid, one.gid, one.cuid, one.cgid, one.size
         )
-        fcntl.ioctl(self.fd, _MAKE, packed)
+        fcntl.ioctl(self.fd, _SEGMENTS_MAKE, packed)
 
     def hold(self, identifier: int, *, held: bool) -> None:
         """Set whether a segment stays while unused on this node; raises OSError."""
-        fcntl.ioctl(self.fd, _HOLD, _PAIR.pack(identifier, held))
+        fcntl.ioctl(self.fd, _SEGMENTS_HOLD, _PAIR.pack(identifier, held))
 
 
 def remove(identifier: int) -> None:
     """Remove a segment of this kernel: at once, or with its last attachment."""
-    if LIBC.shmctl(identifier, _RMID, None) < 0 and ctypes.get_errno() != errno.EINVAL:
+    if LIBC.shmctl(identifier, _IPC_RMID, None) < 0 and ctypes.get_errno() != errno.EINVAL:
         raise OSError(ctypes.get_errno(), "shmctl")
 
 

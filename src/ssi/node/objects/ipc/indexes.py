@@ -29,9 +29,11 @@ TABLES = {
     Kind.SEMAPHORES: "sysvipc/sem",
     Kind.MEMORY: "sysvipc/shm",
 }
-SEMAPHORE_LARGEST = 32767
-MESSAGE_SEGMENT, MESSAGE_SEGMENTS = 16, 0xFFFF
-"""The values that Linux reports."""
+SEMVMX = 32767
+
+# The values that Linux reports.
+MSGSSZ = 16
+MSGSEG = 0xFFFF
 
 _MSGINFO = struct.Struct("=7iHxx")
 _SEMINFO = struct.Struct("=10i")
@@ -85,9 +87,9 @@ def _queues(rows: list[list[int]]) -> bytes:
         most,
         bytes_most,
         queues_most,
-        MESSAGE_SEGMENT,
+        MSGSSZ,
         _sum(rows, BYTES),
-        MESSAGE_SEGMENTS,
+        MSGSEG,
     )
 
 
@@ -102,7 +104,7 @@ def _semaphores(rows: list[list[int]]) -> bytes:
         operations,
         operations,
         len(rows),
-        SEMAPHORE_LARGEST,
+        SEMVMX,
         _sum(rows, SEMAPHORES),
     )
 

@@ -20,7 +20,7 @@ from ssi.node.cluster.state.objects import Home, Table
 from ssi.node.objects.ipc import requests
 from ssi.node.objects.ipc.device import Identifier, Int32
 from ssi.node.objects.ipc.homes import IpcHomes, key_name, object_name
-from ssi.node.objects.ipc.requests import CREAT, EXCL, ROOT, SET, STAT, Kind
+from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_EXCL, IPC_SET, IPC_STAT, ROOT, Kind
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.objects.ipc.undoers import Undoers
 from ssi.node.porter.frames import Frame
@@ -57,7 +57,7 @@ class ControlSegment(Request[tuple[Result, bytes] | None], kind="ipc-memory"):
 
     boot: str
     id: Identifier
-    command: Annotated[int, range(SET, STAT + 1)]
+    command: Annotated[int, range(IPC_SET, IPC_STAT + 1)]
     caller: Caller
     data: bytes
 
@@ -132,17 +132,19 @@ class Objects:
             return None
         if not self._homes.keys.is_here(key_name(kind, key)) or (kind, key) in self._leaving:
             return None
-        frame = requests.get(kind, key, request.size, flags & ~(CREAT | EXCL), request.caller)
+        frame = requests.get(
+            kind, key, request.size, flags & ~(IPC_CREAT | IPC_EXCL), request.caller
+        )
         there = await self._porter.do_own(frame)
         if there is LOST:
             return None
-        if there.result == -errno.ENOENT and flags & CREAT:
+        if there.result == -errno.ENOENT and flags & IPC_CREAT:
             if not self._is_made(kind, key):
                 # The claiming process never created the object, or ssid missed the removal.
                 with self._holding(kind, key):
                     await self._release(kind, key)
             return None
-        exists = there.result != -errno.ENOENT and flags & CREAT and flags & EXCL
+        exists = there.result != -errno.ENOENT and flags & IPC_CREAT and flags & IPC_EXCL
         return -errno.EEXIST if exists else there.result
 
     # -- memory ----------------------------------------------------------------------------------
@@ -155,7 +157,7 @@ class Objects:
             requests.control(Kind.MEMORY, request.id, request.command, request.caller, request.data)
         )
         data = done.data
-        if done.result >= 0 and request.command == SET:
+        if done.result >= 0 and request.command == IPC_SET:
             await self._segments.send_permissions(request.id)
         elif done.result >= 0:
             data = await self._segments.complete(request.id, data)

@@ -9,8 +9,10 @@ from ssi.node.base.caller import Caller
 from ssi.node.porter.frames import Flag, Frame, Operation, Type
 from ssi.node.porter.frames import Kind as FrameKind
 
-CREAT, EXCL = 0o1000, 0o2000
-SET, STAT = 1, 2
+IPC_CREAT = 0o1000
+IPC_EXCL = 0o2000
+IPC_SET = 1
+IPC_STAT = 2
 
 ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
 """The IDs for ssid's own calls."""

@@ -32,7 +32,7 @@ from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.ipc import device, requests
 from ssi.node.objects.ipc.device import Device, Identifier, Segment
 from ssi.node.objects.ipc.homes import IpcHomes, object_name
-from ssi.node.objects.ipc.requests import STAT, Kind
+from ssi.node.objects.ipc.requests import IPC_STAT, Kind
 from ssi.node.porter.porter import Porter
 from ssi.node.userland.root import SYSROOT
 
@@ -140,7 +140,9 @@ class Segments:
             return None
         await self._cluster.wait_known()
         identifier, caller = request.id, request.caller
-        about = await self._porter.do_own(requests.control(Kind.MEMORY, identifier, STAT, caller))
+        about = await self._porter.do_own(
+            requests.control(Kind.MEMORY, identifier, IPC_STAT, caller)
+        )
         if about.result < 0:
             return -about.result, None
         try:

@@ -13,14 +13,15 @@ from ssi.node.base.caller import read_caller
 from ssi.node.process.device import duplicated_socket
 from ssi.node.process.signals import deliver
 
-SIGNAL, THREAD = 0, 2
-"""SIGEV_SIGNAL and so on: 1 is none."""
+# 1 is SIGEV_NONE.
+SIGEV_SIGNAL = 0
+SIGEV_THREAD = 2
 
-FROM_QUEUE = -3
-"""SI_MESGQ"""
+SI_MESGQ = -3
 
-COME, REMOVED = b"\1", b"\2"
-"""The last byte of the cookie for which the C library's thread waits."""
+# The last byte of the cookie for which the C library's thread waits.
+NOTIFY_WOKENUP = b"\1"
+NOTIFY_REMOVED = b"\2"
 
 _EVENT = struct.Struct("=IIQ32s")
 
@@ -41,11 +42,13 @@ class Note(Value):
     def notify(self, *, comes: bool) -> None:
         """Notify the process of a message, or tell its thread that the registration has ended."""
         with contextlib.suppress(OSError):
-            if self.how == SIGNAL and comes and self.signal:
+            if self.how == SIGEV_SIGNAL and comes and self.signal:
                 value = ctypes.c_int64(self.value).value
-                deliver(self.pid, self.signal, 0, 0, value, code=FROM_QUEUE)
-            elif self.how == THREAD:
-                cookie = bytes.fromhex(self.cookie)[:-1] + (COME if comes else REMOVED)
+                deliver(self.pid, self.signal, 0, 0, value, code=SI_MESGQ)
+            elif self.how == SIGEV_THREAD:
+                cookie = bytes.fromhex(self.cookie)[:-1] + (
+                    NOTIFY_WOKENUP if comes else NOTIFY_REMOVED
+                )
                 with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0) as line:
                     line.sendto(cookie, socket.MSG_DONTWAIT, (self.port, 0))
 
@@ -54,7 +57,7 @@ def read_note(event: bytes, thread: int, number: int) -> Note:
     """Return the caller's registration (struct cuse_mq_event); raises OSError."""
     how, signal, value, cookie = _EVENT.unpack(event)
     pid = read_caller(thread).pid
-    port = _find_port(pid, signal) if how == THREAD else 0
+    port = _find_port(pid, signal) if how == SIGEV_THREAD else 0
     return Note(number, pid, how, signal, value, cookie.hex(), port)
 
 

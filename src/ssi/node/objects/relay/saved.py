@@ -21,8 +21,9 @@ from ssi.node.base.smallfiles import read_bytes, write_bytes
 SO_PASSRIGHTS = 83
 """Whether descriptors may be sent to a socket."""
 
-RECEIVES, SENDS = 1, 2
-"""Halves that are shut."""
+# Halves that are shut.
+RCV_SHUTDOWN = 1
+SEND_SHUTDOWN = 2
 
 _HEAD = struct.Struct("=7I")
 _CREDENTIALS = struct.Struct("=iII")
@@ -75,7 +76,7 @@ class Saved:
         options = far.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         _, uid, gid = _CREDENTIALS.unpack(options)
         saved = cls(NONE, uid, gid, far.type)
-        if halves & SENDS and not saved.has_datagrams:
+        if halves & SEND_SHUTDOWN and not saved.has_datagrams:
             saved.flags = Flag.NEAR_ENDED | Flag.OUT_SHUT
         saved.take_settings(far, halves)
         return saved
@@ -104,7 +105,7 @@ class Saved:
 
         The porter has already taken messages back: a peek would show only the first message.
         """
-        if halves & RECEIVES and not self.flags & Flag.FAR_ENDED:
+        if halves & RCV_SHUTDOWN and not self.flags & Flag.FAR_ENDED:
             self.flags |= Flag.IN_BROKEN
         self.take_settings(near, halves)
         if self.type == socket.SOCK_STREAM:
@@ -116,7 +117,7 @@ class Saved:
         """Note a socket's buffer size, and the shut halves that its other end does not know of."""
         self.send_buffer = near.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)
         if self.has_datagrams:
-            for half, flag in ((RECEIVES, Flag.SHUT_READS), (SENDS, Flag.SHUT_WRITES)):
+            for half, flag in ((RCV_SHUTDOWN, Flag.SHUT_READS), (SEND_SHUTDOWN, Flag.SHUT_WRITES)):
                 self.flags |= flag if halves & half else NONE
 
     def shut(self, fd: int) -> None:

@@ -15,15 +15,17 @@ from collections.abc import Iterator, Mapping
 from ssi.node.base.netlink import Netlink, read_attributes
 from ssi.node.userland.root import SYSROOT
 
-_DIAG = 4  # NETLINK_SOCK_DIAG
-_BY_FAMILY = 20
-_SHOW_NAME, _SHOW_FILE = 1, 2
-_NAME, _FILE = 0, 1
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_UDIAG_SHOW_NAME = 1
+_UDIAG_SHOW_VFS = 2
+_UNIX_DIAG_NAME = 0
+_UNIX_DIAG_VFS = 1
 _ALL_STATES = _NO_COOKIE = 0xFFFFFFFF
 _REQUEST = struct.Struct("=BBHIII2I")
 _REPLY = struct.Struct("=xBBxI8x")
 _PLACE = struct.Struct("=II")
-LISTENS = 10
+TCP_LISTEN = 10
 
 # Each node has its own log, ssid and /run/node; all nodes share the other two directories.
 _IN_RUN = re.compile(rb"(?:/var)?(/run/(?!(?:syslog|ssi|node|lock|systemd)[/\0])[ -~]+)\0")
@@ -47,8 +49,10 @@ def find_bound(inode: int) -> Report | None:
     """
     device = SYSROOT.stat().st_dev
     wanted = _PLACE.pack(inode & 0xFFFFFFFF, os.major(device) << 20 | os.minor(device))
-    found = [one for one in list_reports(_SHOW_FILE) if one.attributes[_FILE] == wanted]
-    listening = [bound for bound in found if bound.state == LISTENS]
+    found = [
+        one for one in list_reports(_UDIAG_SHOW_VFS) if one.attributes[_UNIX_DIAG_VFS] == wanted
+    ]
+    listening = [bound for bound in found if bound.state == TCP_LISTEN]
     return next(iter(listening or found), None)
 
 
@@ -64,11 +68,11 @@ def list_in_run() -> list[str]:
     return sorted(
         {
             path[1].decode()
-            for one in list_reports(_SHOW_NAME | _SHOW_FILE)
+            for one in list_reports(_UDIAG_SHOW_NAME | _UDIAG_SHOW_VFS)
             # The proxy of another node's socket has no file.
-            if (one.state == LISTENS or one.kind == socket.SOCK_DGRAM)
-            and any(one.attributes[_FILE])
-            and (path := _IN_RUN.fullmatch(one.attributes[_NAME]))
+            if (one.state == TCP_LISTEN or one.kind == socket.SOCK_DGRAM)
+            and any(one.attributes[_UNIX_DIAG_VFS])
+            and (path := _IN_RUN.fullmatch(one.attributes[_UNIX_DIAG_NAME]))
         }
     )
 
@@ -79,9 +83,9 @@ def list_reports(show: int, inode: int | None = None) -> Iterator[Report]:
         socket.AF_UNIX, 0, 0, _ALL_STATES, inode or 0, show, _NO_COOKIE, _NO_COOKIE
     )
     # The kernel answers with an error if the socket is gone.
-    with Netlink(_DIAG) as line, contextlib.suppress(OSError):
+    with Netlink(_NETLINK_SOCK_DIAG) as line, contextlib.suppress(OSError):
         ask = line.dump if inode is None else line.ask
-        for reply in ask(_BY_FAMILY, request):
+        for reply in ask(_SOCK_DIAG_BY_FAMILY, request):
             kind, state, number = _REPLY.unpack_from(reply)
             attributes = read_attributes(reply[_REPLY.size :])
             yield Report(kind, state, number, collections.defaultdict(bytes, attributes))

@@ -37,7 +37,7 @@ from ssi.node.cluster.ics.landing import Address
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import AGAIN_S, FOREVER_S, Rpc
 from ssi.node.cluster.state.objects import Home
-from ssi.node.objects.unix.bound import LISTENS, find_bound, is_log_of
+from ssi.node.objects.unix.bound import TCP_LISTEN, find_bound, is_log_of
 from ssi.node.objects.unix.links import Links, LinkSpec, Role
 from ssi.node.porter.frames import Kind
 from ssi.node.porter.porter import End, Porter
@@ -236,7 +236,7 @@ class UnixSockets:
             return errno.ECONNREFUSED
         if bound.kind != request.kind:
             return errno.EPROTOTYPE
-        if request.kind != socket.SOCK_DGRAM and bound.state != LISTENS:
+        if request.kind != socket.SOCK_DGRAM and bound.state != TCP_LISTEN:
             return errno.ECONNREFUSED
         return 0
 

@@ -30,12 +30,14 @@ NO_ICMP = 300
 """The preference of the rule that drops ICMP from an address: before all other rules."""
 
 _ANNOUNCE = struct.Struct(">6s6sH8s6s4s6s4s")
-_ARP = 0x0806
+_ETH_P_ARP = 0x0806
 _ANSWER = bytes.fromhex("0001080006040002")
 
 # The same for IPv6: a neighbour advertisement that overrides cached entries.
 _ADVERTISE = struct.Struct(">BxxxI16sBB6s")
-_ADVERTISEMENT, _OVERRIDE, _LINK_ADDRESS = 136, 1 << 29, 2
+_ND_NEIGHBOR_ADVERT = 136
+_OVERRIDE = 1 << 29
+_ND_OPT_TARGET_LINKADDR = 2
 _ALL_NODES = "ff02::1"
 _HOPS = 255
 
@@ -166,15 +168,19 @@ class Place:
         own = bytes.fromhex(addresses.node_mac(self._node).replace(":", ""))
         address = pack(self._address)
         if is_ipv6(self._address):
-            packet = _ADVERTISE.pack(_ADVERTISEMENT, _OVERRIDE, address, _LINK_ADDRESS, 1, own)
+            packet = _ADVERTISE.pack(
+                _ND_NEIGHBOR_ADVERT, _OVERRIDE, address, _ND_OPT_TARGET_LINKADDR, 1, own
+            )
             with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as line:
                 line.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, _HOPS)
                 line.sendto(packet, (_ALL_NODES, 0, 0, socket.if_nametoindex(self._interface)))
             return
         for device in self._interface, *self._list_cards():
             with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as line:
-                line.bind((device, _ARP))
+                line.bind((device, _ETH_P_ARP))
                 own = line.getsockname()[-1]
                 line.send(
-                    _ANNOUNCE.pack(b"\xff" * 6, own, _ARP, _ANSWER, own, address, own, address)
+                    _ANNOUNCE.pack(
+                        b"\xff" * 6, own, _ETH_P_ARP, _ANSWER, own, address, own, address
+                    )
                 )

@@ -26,17 +26,28 @@ SCHEDULER = "wlc"
 SYNC_ID = 7
 """The id in ssid's sync messages."""
 
-_GENERIC = 16
-_FIND_FAMILY, _FAMILY_ID, _FAMILY_NAME = 3, 1, 2
-_NEW_SERVICE, _DELETE_SERVICE = 1, 3
-_NEW_DEST, _SET_DEST, _DELETE_DEST = 5, 6, 7
-_NEW_DAEMON, _SET_CONFIG = 9, 12
-_SERVICE, _DEST, _DAEMON, _TCP_TIMEOUT = 1, 2, 3, 4
-_DIRECT = 3
-_BACKUP = 2
-_ESTABLISHED, _FIN_WAIT, _NORMAL = 1, 4, 0
-"""Two states of connections by TCP, and the state by UDP."""
-_INACTIVE = 0x100
+_NETLINK_GENERIC = 16
+_GENL_ID_CTRL = 16
+_CTRL_CMD_GETFAMILY = 3
+_CTRL_ATTR_FAMILY_ID = 1
+_CTRL_ATTR_FAMILY_NAME = 2
+_IPVS_CMD_NEW_SERVICE = 1
+_IPVS_CMD_DEL_SERVICE = 3
+_IPVS_CMD_NEW_DEST = 5
+_IPVS_CMD_SET_DEST = 6
+_IPVS_CMD_DEL_DEST = 7
+_IPVS_CMD_NEW_DAEMON = 9
+_IPVS_CMD_SET_CONFIG = 12
+_IPVS_CMD_ATTR_SERVICE = 1
+_IPVS_CMD_ATTR_DEST = 2
+_IPVS_CMD_ATTR_DAEMON = 3
+_IPVS_CMD_ATTR_TIMEOUT_TCP = 4
+_IP_VS_CONN_F_DROUTE = 3
+_IP_VS_STATE_BACKUP = 2
+_IP_VS_TCP_S_ESTABLISHED = 1
+_IP_VS_TCP_S_FIN_WAIT = 4
+_IP_VS_UDP_S_NORMAL = 0
+_IP_VS_CONN_F_INACTIVE = 0x100
 
 # The format in which a director updates its backups: the message's head, and the fields of each
 # connection before the addresses of the client, the service and the node.
@@ -96,11 +107,13 @@ class Ipvs(Netlink):
         self._address = address
         self._own = pack(address)
         self._is_ipv6 = is_ipv6(address)
-        super().__init__(_GENERIC)
-        payload = struct.pack("=BBH", _FIND_FAMILY, 1, 0) + attribute(_FAMILY_NAME, b"IPVS\0")
+        super().__init__(_NETLINK_GENERIC)
+        payload = struct.pack("=BBH", _CTRL_CMD_GETFAMILY, 1, 0) + attribute(
+            _CTRL_ATTR_FAMILY_NAME, b"IPVS\0"
+        )
         with on_failure(self.close):
-            (reply,) = self.ask(_GENERIC, payload)
-        self._family = int.from_bytes(read_attributes(reply[4:])[_FAMILY_ID], "little")
+            (reply,) = self.ask(_GENL_ID_CTRL, payload)
+        self._family = int.from_bytes(read_attributes(reply[4:])[_CTRL_ATTR_FAMILY_ID], "little")
 
     def _do(self, command: int, *attributes: bytes) -> None:
         self.ask(self._family, struct.pack("=BBH", command, 0, 0) + b"".join(attributes))
@@ -121,9 +134,9 @@ class Ipvs(Netlink):
         """Balance a port, which has no node yet."""
         whole = struct.pack("=I", 128) if self._is_ipv6 else b"\xff" * 4
         self._do(
-            _NEW_SERVICE,
+            _IPVS_CMD_NEW_SERVICE,
             nest(
-                _SERVICE,
+                _IPVS_CMD_ATTR_SERVICE,
                 self._name(port),
                 attribute(6, SCHEDULER.encode() + b"\0"),
                 attribute(7, struct.pack("=II", 0, 0xFFFFFFFF)),
@@ -134,7 +147,7 @@ class Ipvs(Netlink):
 
     def remove(self, port: Port) -> None:
         """Stop balancing a port."""
-        self._do(_DELETE_SERVICE, nest(_SERVICE, self._name(port)))
+        self._do(_IPVS_CMD_DEL_SERVICE, nest(_IPVS_CMD_ATTR_SERVICE, self._name(port)))
 
     def _pack_node(self, node: int) -> bytes:
         return pack(node_address(node, ipv6=self._is_ipv6))
@@ -144,37 +157,43 @@ class Ipvs(Netlink):
             attribute(1, self._pack_node(node).ljust(16, b"\0")),
             attribute(2, struct.pack(">H", port.number)),
         )
-        self._do(command, nest(_SERVICE, self._name(port)), nest(_DEST, *there, *more))
+        self._do(
+            command,
+            nest(_IPVS_CMD_ATTR_SERVICE, self._name(port)),
+            nest(_IPVS_CMD_ATTR_DEST, *there, *more),
+        )
 
     def route(self, port: Port, node: int, weight: int) -> None:
         """Route a port to a node, too, or change its weight."""
         limits = attribute(5, struct.pack("=I", 0)) + attribute(6, struct.pack("=I", 0))
         options = (
-            attribute(3, struct.pack("=I", _DIRECT)),
+            attribute(3, struct.pack("=I", _IP_VS_CONN_F_DROUTE)),
             attribute(4, struct.pack("=I", weight)),
             limits,
         )
         try:
-            self._change_dest(_NEW_DEST, port, node, *options)
+            self._change_dest(_IPVS_CMD_NEW_DEST, port, node, *options)
         except FileExistsError:
-            self._change_dest(_SET_DEST, port, node, *options)
+            self._change_dest(_IPVS_CMD_SET_DEST, port, node, *options)
 
     def leave(self, port: Port, node: int) -> None:
         """Stop routing a port to a node: its connections there end."""
-        self._change_dest(_DELETE_DEST, port, node)
+        self._change_dest(_IPVS_CMD_DEL_DEST, port, node)
 
     def extend_timeout(self) -> None:
         """Replace the kernel's 15 minutes, which end before TCP's first keepalive probe."""
-        self._do(_SET_CONFIG, attribute(_TCP_TIMEOUT, struct.pack("=I", LASTS_S)))
+        self._do(
+            _IPVS_CMD_SET_CONFIG, attribute(_IPVS_CMD_ATTR_TIMEOUT_TCP, struct.pack("=I", LASTS_S))
+        )
 
     def accept_sync(self, interface: str) -> None:
         """Make the kernel accept the sync messages that `add_connections` sends."""
-        role = attribute(1, struct.pack("=I", _BACKUP))
+        role = attribute(1, struct.pack("=I", _IP_VS_STATE_BACKUP))
         device = attribute(2, interface.encode() + b"\0")
         number = attribute(3, struct.pack("=I", SYNC_ID))
         port = attribute(7, struct.pack("=H", IPVS_SYNC[1]))
         with contextlib.suppress(FileExistsError):  # an earlier ssid has done so
-            self._do(_NEW_DAEMON, nest(_DAEMON, role, device, number, port))
+            self._do(_IPVS_CMD_NEW_DAEMON, nest(_IPVS_CMD_ATTR_DAEMON, role, device, number, port))
 
     def add_connections(
         self,
@@ -205,8 +224,12 @@ class Ipvs(Netlink):
         client = connection[: -PORTS.size]
         client_port, port = PORTS.unpack(connection[-PORTS.size :])
         addresses = client + self._own + self._pack_node(node)
-        state = _ESTABLISHED if protocol is Protocol.TCP else _NORMAL
-        flags, state = (_DIRECT | _INACTIVE, _FIN_WAIT) if half_closed else (_DIRECT, state)
+        state = _IP_VS_TCP_S_ESTABLISHED if protocol is Protocol.TCP else _IP_VS_UDP_S_NORMAL
+        flags, state = (
+            (_IP_VS_CONN_F_DROUTE | _IP_VS_CONN_F_INACTIVE, _IP_VS_TCP_S_FIN_WAIT)
+            if half_closed
+            else (_IP_VS_CONN_F_DROUTE, state)
+        )
         return (
             _SYNC_ENTRY.pack(
                 _IPV6 if self._is_ipv6 else 0,

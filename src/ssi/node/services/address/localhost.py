@@ -13,7 +13,7 @@ import struct
 from collections.abc import Collection, Iterator, Sequence
 
 from ssi.common.addresses import LOOPBACKS, is_ipv6, loopback_alias, node_address, pack
-from ssi.node.base.routes import LOCAL, MAIN, Routes
+from ssi.node.base.routes import RT_TABLE_LOCAL, RT_TABLE_MAIN, Routes
 from ssi.node.cluster.state.listeners import Port, Protocol
 from ssi.node.cluster.state.state import State
 from ssi.node.objects.connections import sockets
@@ -28,7 +28,8 @@ MOVING = 255
 
 _HEAD = struct.Struct("=III12s")
 _COUNTS = struct.Struct("=QQ")
-_REPORTED, _FULL = 0x4C70, 0x4C71
+_LOCALHOST_REPORTED = 0x4C70
+_LOCALHOST_FULL = 0x4C71
 
 
 def choose_servers(state: State, own: int, address: str) -> Iterator[tuple[Port, int]]:
@@ -89,7 +90,7 @@ class Localhost:
 
     def release(self, change: int, *, is_full: bool) -> None:
         """Let the servers up to this change return from listen() or bind(), or fail there."""
-        fcntl.ioctl(self.fd, _FULL if is_full else _REPORTED, change)
+        fcntl.ioctl(self.fd, _LOCALHOST_FULL if is_full else _LOCALHOST_REPORTED, change)
 
     def update(self, state: State) -> None:
         """Have the kernel's table and routes be as `state` says."""
@@ -114,7 +115,7 @@ class Localhost:
         with Routes() as line:
             for node in nodes:
                 # IPv4 has all of 127/8 in the table of local addresses, which comes first.
-                for ipv6, table in (False, LOCAL), (True, MAIN):
+                for ipv6, table in (False, RT_TABLE_LOCAL), (True, RT_TABLE_MAIN):
                     line.set_route(
                         loopback_alias(node, ipv6=ipv6),
                         self._interface,

@@ -20,7 +20,7 @@ from ssi.node.cluster.state.listeners import (
 )
 from ssi.node.objects.connections import sockets
 
-_IPV6_ONLY = 11
+_INET_DIAG_SKV6ONLY = 11
 _UNPRIVILEGED = 1024
 
 PORTS = struct.Struct(">HH")
@@ -38,7 +38,7 @@ def _find_place(one: sockets.Socket, names: Mapping[bytes, str]) -> str | None:
         return names.get(bound)
     if len(bound) == 4:
         return ALL_IPV4
-    return ALL_IPV6 if read_attributes(one.attributes).get(_IPV6_ONLY) == b"\1" else ALL
+    return ALL_IPV6 if read_attributes(one.attributes).get(_INET_DIAG_SKV6ONLY) == b"\1" else ALL
 
 
 def _merge(places: set[str]) -> list[str]:

@@ -24,7 +24,7 @@ TELL_S = 5.0
 AT_ONCE, MAX_REASON = 40, 200
 """So many processes fit in a request."""
 
-KERNEL_THREAD = 0x200000  # PF_KTHREAD
+PF_KTHREAD = 0x200000
 _HELPERS = {"/usr/lib/ssi/launcher", "/usr/lib/ssi/porter", f"{BIN}/logger"}
 
 
@@ -33,7 +33,7 @@ def _is_helper(pid: int) -> bool:
     with contextlib.suppress(FileNotFoundError):
         program = str(Path(f"/proc/{pid}/exe").readlink()).removeprefix("/sysroot")
         return program in _HELPERS
-    return has_flag(pid, KERNEL_THREAD)
+    return has_flag(pid, PF_KTHREAD)
 
 
 class Ended(Record):

@@ -76,7 +76,7 @@ class Process:
         self.memory_mib = int(fields[proc.PAGES]) * PAGE_KIB // 1024
         self.name, self.parent = head.partition("(")[2], int(fields[proc.PARENT])
         self.is_running = fields[proc.STATE] in "RD"
-        self.is_fork = bool(int(fields[proc.FLAGS]) & proc.NOT_EXECUTED)
+        self.is_fork = bool(int(fields[proc.FLAGS]) & proc.PF_FORKNOEXEC)
 
     @property
     def age_s(self) -> float:

@@ -18,14 +18,16 @@ MAPPED = Path("/dev/dm-0")
 _HEAD = struct.Struct("=6I4xI16x128s136x")
 _TARGET = struct.Struct("=QQ8x16s88s")
 _IOCTL = 0xC138FD00
-_CREATE, _RESUME, _LOAD = 3, 6, 9
-_SKIP_LOCKFS = 1 << 10
+_DM_DEV_CREATE_CMD = 3
+_DM_DEV_SUSPEND_CMD = 6
+_DM_TABLE_LOAD_CMD = 9
+_DM_SKIP_LOCKFS_FLAG = 1 << 10
 """Without this flag a new fault would sync the file system."""
 
 
 def _call(command: int, target: bytes = b"") -> None:
     size = _HEAD.size + _TARGET.size
-    head = _HEAD.pack(4, 0, 0, size, _HEAD.size, bool(target), _SKIP_LOCKFS, b"data")
+    head = _HEAD.pack(4, 0, 0, size, _HEAD.size, bool(target), _DM_SKIP_LOCKFS_FLAG, b"data")
     with closing_fd(os.open("/dev/mapper/control", os.O_RDWR | os.O_CLOEXEC)) as control:
         fcntl.ioctl(control, _IOCTL | command, (head + target).ljust(size, b"\0"))
 
@@ -39,7 +41,7 @@ def map_disk(device: str, faults: NodeFaults) -> None:
     else:
         kind, parameters = b"linear", f"{device} 0"
     if not MAPPED.exists():
-        _call(_CREATE)
+        _call(_DM_DEV_CREATE_CMD)
     sectors = int(read_text(f"/sys/block/{Path(device).name}/size"))
-    _call(_LOAD, _TARGET.pack(0, sectors, kind, parameters.encode()))
-    _call(_RESUME)
+    _call(_DM_TABLE_LOAD_CMD, _TARGET.pack(0, sectors, kind, parameters.encode()))
+    _call(_DM_DEV_SUSPEND_CMD)  # without DM_SUSPEND_FLAG, this command resumes

@@ -29,7 +29,8 @@ DONE = Path("/run/ssi/equipped")
 FORGETFUL = "commit=3600,noauto_da_alloc,noinit_itable"
 """ext4 is to keep no more than a program has synced."""
 
-_NOSUID_NODEV = 6
+_MS_NOSUID = 2
+_MS_NODEV = 4
 _NETWORK = f"""
 ip link add link $0 name {TEST_INTERFACE} type vlan id {TEST_VLAN}
 echo 1 >/proc/sys/net/ipv6/conf/{TEST_INTERFACE}/disable_ipv6
@@ -58,7 +59,7 @@ async def equip(settings: Settings) -> None:
             await in_userland(partial(_mount, str(MAPPED), DATA, "ext4", 0, FORGETFUL))
         for number, text in enumerate(filter(None, settings.volumes.split(","))):
             target = Path(os.fsdecode(bytes.fromhex(text[2:])))
-            flags = _NOSUID_NODEV
+            flags = _MS_NOSUID | _MS_NODEV
             if text.startswith("ro"):
                 flags |= root.MS_RDONLY
             await in_userland(partial(_mount, f"host{number}", target, "virtiofs", flags))

@@ -14,6 +14,7 @@ import fcntl
 import json
 import os
 import signal
+import stat
 import struct
 import sys
 
@@ -25,13 +26,48 @@ _GROUPS = "/usr/lib/ssi/tools/lib/system-calls"
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
-_CAPSET, _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 126, 428, 429, 442
-_NEW_MOUNTS, _NEW_USERS, _NEW_NETWORK = 0x20000, 0x10000000, 0x40000000
-_HERE, _RECURSIVE, _CLONE, _FROM_FD = -100, 0x8000, 1, 4
-_READ_ONLY, _NO_SETUID, _NO_DEVICES, _NO_EXEC, _SLAVES = 1, 2, 4, 8, 0x84000
-_KEEP_CAPS, _DROP_BOUND, _SECURE_BITS, _NO_NEW_PRIVILEGES, _AMBIENT, _RAISE = 8, 24, 28, 38, 47, 2
-_ALLOW, _KILL, _FAIL, _MASKED_EQUAL, _SETS_NO_NEW_PRIVILEGES = 0x7FFF0000, 1 << 31, 0x50000, 7, 3
-_LOOPBACK_UP = 0x8914, struct.pack("16sH22x", b"lo", 1)
+_SYS_CAPSET = 126
+_SYS_OPEN_TREE = 428
+_SYS_MOVE_MOUNT = 429
+_SYS_MOUNT_SETATTR = 442
+
+_CLONE_NEWNS = 0x20000
+_CLONE_NEWUSER = 0x10000000
+_CLONE_NEWNET = 0x40000000
+
+_AT_FDCWD = -100
+_AT_RECURSIVE = 0x8000
+_OPEN_TREE_CLONE = 1
+_MOVE_MOUNT_F_EMPTY_PATH = 4
+_MOUNT_ATTR_RDONLY = 1
+_MOUNT_ATTR_NODEV = 4
+_MOUNT_ATTR_NOEXEC = 8
+_MS_RDONLY = 1
+_MS_NOSUID = 2
+_MS_NODEV = 4
+_MS_REC = 0x4000
+_MS_SLAVE = 0x80000
+
+_PR_SET_KEEPCAPS = 8
+_PR_CAPBSET_DROP = 24
+_PR_SET_SECUREBITS = 28
+_PR_SET_NO_NEW_PRIVS = 38
+_PR_CAP_AMBIENT = 47
+_PR_CAP_AMBIENT_RAISE = 2
+_SECBIT_KEEP_CAPS = 16
+_LINUX_CAPABILITY_VERSION_3 = 0x20080522
+
+_SECCOMP_RET_ALLOW = 0x7FFF0000
+_SECCOMP_RET_KILL_PROCESS = 1 << 31
+_SECCOMP_RET_ERRNO = 0x50000
+_SCMP_CMP_MASKED_EQ = 7
+_SCMP_FLTATR_CTL_NNP = 3
+
+_AF_INET = 2
+_SOCK_DGRAM = 2
+_SIOCSIFFLAGS = 0x8914
+_IFF_UP = 1
+_LOOPBACK_UP = _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", _IFF_UP)
 
 
 def _call(function: str, *arguments: int | str | bytes | None) -> int:
@@ -48,21 +84,23 @@ def _call(function: str, *arguments: int | str | bytes | None) -> int:
 
 
 def _copy_tree(path: str) -> int:
-    return _call("syscall", _OPEN_TREE, _HERE, path, _CLONE | _RECURSIVE | os.O_CLOEXEC)
+    return _call(
+        "syscall", _SYS_OPEN_TREE, _AT_FDCWD, path, _OPEN_TREE_CLONE | _AT_RECURSIVE | os.O_CLOEXEC
+    )
 
 
 def _attach(tree: int, path: str) -> None:
     if not os.path.lexists(path):  # within a tmpfs of the sandbox
-        is_directory = os.fstat(tree).st_mode & 0o170000 == 0o040000
+        is_directory = stat.S_ISDIR(os.fstat(tree).st_mode)
         os.makedirs(path if is_directory else path.rpartition("/")[0], exist_ok=True)
         if not is_directory:
             os.mknod(path)
-    _call("syscall", _MOVE_MOUNT, tree, "", _HERE, path, _FROM_FD)
+    _call("syscall", _SYS_MOVE_MOUNT, tree, "", _AT_FDCWD, path, _MOVE_MOUNT_F_EMPTY_PATH)
 
 
-def _set_flags(path: str, on: int, off: int = 0, depth: int = _RECURSIVE) -> None:
+def _set_flags(path: str, on: int, off: int = 0, depth: int = _AT_RECURSIVE) -> None:
     flags = struct.pack("=4Q", on, off, 0, 0)
-    _call("syscall", _MOUNT_SETATTR, _HERE, path, depth, flags, len(flags))
+    _call("syscall", _SYS_MOUNT_SETATTR, _AT_FDCWD, path, depth, flags, len(flags))
 
 
 def _mount(path: str, how: str, argument: str, tree: int) -> None:
@@ -72,22 +110,26 @@ def _mount(path: str, how: str, argument: str, tree: int) -> None:
         options = [word for word in argument.split(",") if word and word != "ro"]
         if how == "tmpfs":
             options.insert(0, "mode=755")
-        _call("mount", how, path, how, _NO_SETUID | _NO_DEVICES, ",".join(options))
+        _call("mount", how, path, how, _MS_NOSUID | _MS_NODEV, ",".join(options))
     elif how == "hide" and os.path.isdir(path):
-        _call("mount", "tmpfs", path, "tmpfs", _READ_ONLY, "mode=0")
+        _call("mount", "tmpfs", path, "tmpfs", _MS_RDONLY, "mode=0")
     elif how == "hide":
         _attach(_copy_tree(os.devnull), path)
-        _set_flags(path, _READ_ONLY | _NO_DEVICES)
+        _set_flags(path, _MOUNT_ATTR_RDONLY | _MOUNT_ATTR_NODEV)
     else:
         if path != "/":
             _attach(tree if tree >= 0 else _copy_tree(path), path)
-        on = {"ro": _READ_ONLY, "bind-ro": _READ_ONLY, "noexec": _NO_EXEC}.get(how, 0)
-        _set_flags(path, on, _NO_EXEC if how == "exec" else 0)
+        on = {
+            "ro": _MOUNT_ATTR_RDONLY,
+            "bind-ro": _MOUNT_ATTR_RDONLY,
+            "noexec": _MOUNT_ATTR_NOEXEC,
+        }.get(how, 0)
+        _set_flags(path, on, _MOUNT_ATTR_NOEXEC if how == "exec" else 0)
 
 
 def _make_mounts(mounts: list[list[str]]) -> None:
-    _call("unshare", _NEW_MOUNTS)
-    _call("mount", None, "/", None, _SLAVES, None)
+    _call("unshare", _CLONE_NEWNS)
+    _call("mount", None, "/", None, _MS_SLAVE | _MS_REC, None)
     steps = []
     for given, how, argument in mounts:
         path = given.lstrip("-") if how == "link" else os.path.realpath(given.lstrip("-"))
@@ -110,7 +152,7 @@ def _make_mounts(mounts: list[list[str]]) -> None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
     for (_, path, *_), how, argument, _ in steps:
         if how == "tmpfs" and "ro" in argument.split(","):
-            _set_flags(path, _READ_ONLY, depth=0)
+            _set_flags(path, _MOUNT_ATTR_RDONLY, depth=0)
 
 
 # -- users and capabilities ----------------------------------------------------------------------
@@ -127,7 +169,7 @@ def _enter_users(uid: int, gid: int) -> None:
             lines = "".join(f"{one} {one} 1\n" for one in {0, number})
             os.write(os.open(f"/proc/{own}/{name}", os.O_WRONLY), lines.encode())
         os._exit(0)
-    _call("unshare", _NEW_USERS)
+    _call("unshare", _CLONE_NEWUSER)
     os.close(writing)
     if os.waitpid(child, 0)[1]:
         raise OSError(errno.EPERM, "the user namespace has no map")
@@ -139,18 +181,18 @@ def _list_bits(bits: int) -> list[int]:
 
 def _become(uid: int, gid: int, dropped: int, ambient: int, secure_bits: int) -> None:
     for number in _list_bits(dropped):
-        _call("prctl", _DROP_BOUND, number)
-    _call("prctl", _KEEP_CAPS, 1)
+        _call("prctl", _PR_CAPBSET_DROP, number)
+    _call("prctl", _PR_SET_KEEPCAPS, 1)
     if secure_bits:
-        _call("prctl", _SECURE_BITS, secure_bits | 16)
+        _call("prctl", _PR_SET_SECUREBITS, secure_bits | _SECBIT_KEEP_CAPS)
     os.setresgid(gid, gid, gid)
     os.setresuid(uid, uid, uid)
     if uid:
         low, high = ambient & 0xFFFFFFFF, ambient >> 32
         sets = struct.pack("=6I", low, low, low, high, high, high)
-        _call("syscall", _CAPSET, struct.pack("=Ii", 0x20080522, 0), sets)
+        _call("syscall", _SYS_CAPSET, struct.pack("=Ii", _LINUX_CAPABILITY_VERSION_3, 0), sets)
         for number in _list_bits(ambient):
-            _call("prctl", _AMBIENT, _RAISE, number, 0, 0)
+            _call("prctl", _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE, number, 0, 0)
 
 
 # -- system calls --------------------------------------------------------------------------------
@@ -171,8 +213,8 @@ def _read_groups() -> dict[str, list[str]]:
 
 def _name_action(error: str) -> int:
     if error in {"", "kill"}:
-        return _KILL
-    return _FAIL | int(error if error.isdecimal() else getattr(errno, error))
+        return _SECCOMP_RET_KILL_PROCESS
+    return _SECCOMP_RET_ERRNO | int(error if error.isdecimal() else getattr(errno, error))
 
 
 def _choose_calls(values: list[str], error: str) -> tuple[int, dict[str, int]]:
@@ -185,15 +227,17 @@ def _choose_calls(values: list[str], error: str) -> tuple[int, dict[str, int]]:
         )
 
     allows = not values[0].startswith("~")
-    actions = dict.fromkeys(expand("@default"), _ALLOW) if allows else {}
+    actions = dict.fromkeys(expand("@default"), _SECCOMP_RET_ALLOW) if allows else {}
     for value in values:
         for name, _, own in (word.partition(":") for word in value.lstrip("~").split()):
-            action = _name_action(own or error) if value.startswith("~") else _ALLOW
+            action = _name_action(own or error) if value.startswith("~") else _SECCOMP_RET_ALLOW
             actions |= dict.fromkeys(expand(name), action)
     if not allows:
-        return _ALLOW, actions
+        return _SECCOMP_RET_ALLOW, actions
     # A call that is newer than systemd's list must look like one that the kernel lacks.
-    return _FAIL | errno.ENOSYS, dict.fromkeys(expand("@known"), _name_action(error)) | actions
+    return _SECCOMP_RET_ERRNO | errno.ENOSYS, dict.fromkeys(
+        expand("@known"), _name_action(error)
+    ) | actions
 
 
 class _Filter:
@@ -204,11 +248,13 @@ class _Filter:
         self._library.seccomp_init.restype = ctypes.c_void_p
         self._filter = ctypes.c_void_p(self._library.seccomp_init(ctypes.c_uint(usual)))
         self._usual = usual
-        self._library.seccomp_attr_set(self._filter, _SETS_NO_NEW_PRIVILEGES, 0)
+        self._library.seccomp_attr_set(self._filter, _SCMP_FLTATR_CTL_NNP, 0)
 
     def add(self, name: str, action: int, tests: list[list[int]]) -> None:
         number = self._library.seccomp_syscall_resolve_name(name.encode())
-        packed = b"".join(struct.pack("=IIQQ", at, _MASKED_EQUAL, *rest) for at, *rest in tests)
+        packed = b"".join(
+            struct.pack("=IIQQ", at, _SCMP_CMP_MASKED_EQ, *rest) for at, *rest in tests
+        )
         if number >= 0 and action != self._usual:
             add = self._library.seccomp_rule_add_array
             if failed := add(self._filter, ctypes.c_uint(action), number, len(tests), packed):
@@ -223,9 +269,9 @@ def _make_filters(given: str) -> list[_Filter]:
     spec = json.loads(given)
     filters = []
     if "rules" in spec or "native" in spec:
-        filters.append(_Filter(_ALLOW))
+        filters.append(_Filter(_SECCOMP_RET_ALLOW))
         for name, error, tests in spec.get("rules", ()):
-            filters[-1].add(name, _FAIL | error, tests)
+            filters[-1].add(name, _SECCOMP_RET_ERRNO | error, tests)
     if "calls" in spec:
         usual, actions = _choose_calls(spec["calls"], spec.get("error", ""))
         filters.append(_Filter(usual))
@@ -238,8 +284,8 @@ def _confine(given: str) -> dict[str, str]:
     """Enter the sandbox; return the command's environment."""
     spec, filters = json.loads(given), _make_filters(given)
     _call("unshare", spec.get("namespaces", 0))
-    if spec.get("namespaces", 0) & _NEW_NETWORK:
-        fcntl.ioctl(_call("socket", 2, 2 | os.O_CLOEXEC, 0), *_LOOPBACK_UP)
+    if spec.get("namespaces", 0) & _CLONE_NEWNET:
+        fcntl.ioctl(_call("socket", _AF_INET, _SOCK_DGRAM | os.O_CLOEXEC, 0), *_LOOPBACK_UP)
     if "mounts" in spec:
         _make_mounts(spec["mounts"])
     uid, gid = spec["uid"], spec["gid"]
@@ -255,7 +301,7 @@ def _confine(given: str) -> dict[str, str]:
     if "LISTEN_FDS" in environment:
         environment["LISTEN_PID"] = str(os.getpid())
     if spec["no_new_privileges"] or (filters and uid):
-        _call("prctl", _NO_NEW_PRIVILEGES, 1, 0, 0, 0)
+        _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
     for one in filters:
         one.load()
     return environment

@@ -112,7 +112,9 @@ _MODE_AT = {
     "mknodat": 2,
     "creat": 1,
 }
-_INT, _CREATE, _FAMILIES = 0xFFFFFFFF, 0o100, 64
+_INT = 0xFFFFFFFF
+_O_CREAT = 0o100
+_FAMILIES = 64
 
 HONOURED = {
     *_PATHS,
@@ -283,7 +285,7 @@ def _list_rules(unit: Unit) -> Iterator[list[Rule]]:
         for bit in 0o4000, 0o2000:
             yield from (_refuse(name, (at, bit, bit)) for name, at in _MODE_AT.items())
             for name, at in ("open", 1), ("openat", 2):
-                yield _refuse(name, (at, _CREATE, _CREATE), (at + 1, bit, bit))
+                yield _refuse(name, (at, _O_CREAT, _O_CREAT), (at + 1, bit, bit))
     if unit.flag("MemoryDenyWriteExecute"):
         yield _refuse("mmap", (2, 6, 6)) + _refuse("mprotect pkey_mprotect", (2, 4, 4))
         yield _refuse("shmat", (2, 0o100000, 0o100000))

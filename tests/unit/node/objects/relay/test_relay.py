@@ -12,7 +12,7 @@ import pytest
 
 from ssi.common.errors import ProtocolError
 from ssi.node.migration.obstacles import sockets
-from ssi.node.objects.relay.saved import RECEIVES, SENDS, Flag, Saved
+from ssi.node.objects.relay.saved import RCV_SHUTDOWN, SEND_SHUTDOWN, Flag, Saved
 
 
 def test_unread_bytes_come_first(tmp_path: Path) -> None:
@@ -33,9 +33,9 @@ def test_unread_bytes_come_first(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("flags", "halves", "then"),
     [
-        (0, RECEIVES, Flag.IN_BROKEN),
-        (Flag.FAR_ENDED, RECEIVES, Flag.FAR_ENDED),
-        (0, SENDS, 0),
+        (0, RCV_SHUTDOWN, Flag.IN_BROKEN),
+        (Flag.FAR_ENDED, RCV_SHUTDOWN, Flag.FAR_ENDED),
+        (0, SEND_SHUTDOWN, 0),
     ],
 )
 def test_a_half_that_the_process_has_shut(flags: int, halves: int, then: int) -> None:
@@ -52,10 +52,10 @@ def test_the_creator_of_a_pair_is_saved() -> None:
     with near, far:
         size = near.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)
         assert Saved.of(near, 0) == Saved(uid=os.geteuid(), gid=os.getegid(), send_buffer=size)
-        assert Saved.of(near, SENDS).flags == Flag.NEAR_ENDED | Flag.OUT_SHUT
+        assert Saved.of(near, SEND_SHUTDOWN).flags == Flag.NEAR_ENDED | Flag.OUT_SHUT
 
 
-@pytest.mark.parametrize("halves", [0, RECEIVES, SENDS, RECEIVES | SENDS])
+@pytest.mark.parametrize("halves", [0, RCV_SHUTDOWN, SEND_SHUTDOWN, RCV_SHUTDOWN | SEND_SHUTDOWN])
 def test_halves_of_datagrams_are_shut_again(halves: int) -> None:
     near, far = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     with near, far:
