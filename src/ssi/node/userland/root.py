@@ -15,6 +15,7 @@ from ssi.common.errors import SsiError
 from ssi.common.tools import BIN
 from ssi.node.base import features
 from ssi.node.base.libc import LIBC
+from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_until
 
@@ -42,18 +43,6 @@ MAY_WAIT = {"dirty_background_ratio": 40, "dirty_ratio": 60}
 """Percents of a small node's memory that may wait to be written to the root. Mapped memory
 (/dev/shm) counts too: above the default of 10 the kernel keeps writing that memory, and each page
 keeps faulting. The defaults are enough for a node with more memory."""
-
-# The script runs in the userland, for the root's group names. -x: the mounts in /dev (pts, shm) are
-# not device nodes. The copies only list the devices: /cluster is mounted nodev.
-TIDY = """\
-cd "/cluster/node$1" || exit
-chgrp utmp run/utmp && chmod 664 run/utmp
-rm -rf .old.* .new && mkdir .new && cp -ax /dev/. .new && rm -rf dev && mv .new dev
-# What processes of the cluster's former lives have shared. Other nodes remove it too.
-for old in /cluster/shm.* /cluster/sysv.* /cluster/lock.* /cluster/systemd.* /cluster/run.*; do
-    case $old in *".$2") ;; *) rm -rf "$old" || : ;; esac
-done
-"""
 
 
 def is_mounted(path: Path = SYSROOT) -> bool:
@@ -179,7 +168,7 @@ async def tidy(node: int, life: str) -> None:
 
     /sbin/make-userland has made that directory; this work can wait until the node is up.
     """
-    await run(*script_argv(TIDY, str(node), life))
+    await run(*script_argv(read_script("tidy.sh"), str(node), life))
 
 
 def _release_loops() -> None:

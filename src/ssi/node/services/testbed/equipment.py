@@ -17,6 +17,7 @@ from ssi.common.addresses import (
 )
 from ssi.common.errors import SsiError
 from ssi.common.hostmessages import NodeFaults
+from ssi.node.base.scripts import read_script
 from ssi.node.base.settings import Settings
 from ssi.node.services.testbed.disk import MAPPED, map_disk
 from ssi.node.userland import root
@@ -31,12 +32,6 @@ FORGETFUL = "commit=3600,noauto_da_alloc,noinit_itable"
 
 _MS_NOSUID = 2
 _MS_NODEV = 4
-_NETWORK = f"""
-ip link add link $0 name {TEST_INTERFACE} type vlan id {TEST_VLAN}
-echo 1 >/proc/sys/net/ipv6/conf/{TEST_INTERFACE}/disable_ipv6
-ip addr add $1/{PREFIX_LENGTH} broadcast + dev {TEST_INTERFACE}
-ip link set {TEST_INTERFACE} mtu {TEST_MTU} up
-"""
 
 
 def _mount(source: str, target: Path, kind: str, flags: int, options: str = "") -> None:
@@ -45,12 +40,18 @@ def _mount(source: str, target: Path, kind: str, flags: int, options: str = "") 
         raise OSError(number, os.strerror(number), os.fspath(target))
 
 
+async def _add_network(settings: Settings) -> None:
+    address = f"{address_for_tests(settings.node)}/{PREFIX_LENGTH}"
+    arguments = settings.interface, TEST_INTERFACE, str(TEST_VLAN), str(TEST_MTU), address
+    await root.run("sh", "-c", read_script("add-test-network.sh"), "sh", *arguments)
+
+
 async def equip(settings: Settings) -> None:
     """Set a virtual node up, once a boot and before any program runs; raises SsiError."""
     if not settings.is_virtual or DONE.exists():
         return
     try:
-        await root.run("sh", "-ec", _NETWORK, settings.interface, address_for_tests(settings.node))
+        await _add_network(settings)
     except SsiError:
         logger.warning("no test network: does the kernel lack CONFIG_VLAN_8021Q?")
     try:

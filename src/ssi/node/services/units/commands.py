@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from ssi.common.tools import BIN
 from ssi.node.base.marks import Mark
+from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.process.supervision import Process, Supervisor
 from ssi.node.services.units import execution
@@ -24,14 +25,6 @@ LOGGER = f"{PREFIX}log."
 
 Sockets = Sequence[tuple[str, int]]
 """The descriptors that a service gets from socket units, with their names."""
-
-# At a boot, syslogd may start after the unit. The pipe keeps the output for up to 10 s.
-# syslogd cuts a message at 1 KiB, header included, so logger splits a line before that.
-_LOG = f"""
-tries=0
-until [ -S /dev/log ] || [ $((tries += 1)) -gt 40 ]; do sleep 0.25; done
-exec {BIN}/logger --socket-errors=off --size $((990 - ${{#1}})) -p daemon.info -t "$1"
-"""
 
 
 class Commands:
@@ -49,8 +42,8 @@ class Commands:
 
     async def _open_log(self, unit: Unit, null: int) -> int:
         if self._log < 0:
+            argv = ["sh", "-c", read_script("log-unit.sh"), "logger", unit.tag[:255], BIN]
             reading, self._log = os.pipe()
-            argv = ["sh", "-c", _LOG, "logger", unit.tag[:255]]
             try:
                 key = LOGGER + secrets.token_hex(8)
                 await self._supervisor.start(

@@ -76,13 +76,6 @@ HONOURED = {
     "SyslogIdentifier",
 }
 
-ADD_ACCOUNT = """\
-getent passwd "$1" >/dev/null && exit
-command -v useradd >/dev/null || exec systemd-sysusers --inline "g $2 -" "u $1 -:$2"
-groupadd --system --force "$2" && useradd --system -g "$2" -d / -s /usr/sbin/nologin "$1"
-"""
-"""DynamicUser= gets a lasting account: its files are on the root, for each node that follows."""
-
 
 def name_user(unit: Unit) -> str:
     """Return the user of a unit's commands."""

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError
 from ssi.common.tools import BIN, PATH
+from ssi.node.base.scripts import read_script
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import (
     MAX_UNITS,
@@ -41,16 +42,6 @@ COMMIT_S = 60.0
 """An order outlasts the recovery from a node's death."""
 
 GENERATORS = ("/usr/lib/systemd/system-generators", "/etc/systemd/system-generators")
-
-# The link changes at once: another node may be reading the units.
-GENERATE = f"""\
-cd /run/systemd && new=$(mktemp -d "$PWD/generator.XXXXXX") && chmod 755 "$new" || exit
-for program; do
-    timeout 60 env PATH={PATH} "$program" "$new" "$new" "$new"
-done
-old=$(readlink generator)
-ln -s "$new" "$new.link" && mv -T "$new.link" generator && rm -rf -- "$old"
-"""
 
 
 class NoUnit(SsiError):
@@ -134,7 +125,8 @@ async def generate(supervisor: Supervisor) -> None:
     """Run the packages' generators, which make units and links, as PostgreSQL's does."""
     if programs := await in_userland(_list_generators):
         commands, key = Commands(supervisor), f"generator.{secrets.token_hex(8)}"
-        program = Program(["sh", "-c", GENERATE, "sh", *programs], {"PATH": BIN})
+        argv = ["sh", "-c", read_script("run-generators.sh"), "sh", PATH, *programs]
+        program = Program(argv, {"PATH": BIN})
         try:
             await asyncio.shield(commands.run_helper(key, Unit("generator.service"), program))
         finally:

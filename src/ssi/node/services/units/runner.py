@@ -17,6 +17,7 @@ from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.common.tools import OWN_PATH
 from ssi.node.base.processes import find_start
+from ssi.node.base.scripts import read_script
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.process.supervision import Process, Supervisor
 from ssi.node.services.units import execution, forwarding, journal, lifecycle, plan, sockets
@@ -192,7 +193,7 @@ class Runner(Standing):
                 return result, unmet
         if unit.flag("DynamicUser"):
             user = execution.name_user(unit)
-            argv = ["sh", "-c", execution.ADD_ACCOUNT, "sh", user, unit.one("Group", user)]
+            argv = ["sh", "-c", read_script("add-account.sh"), "sh", user, unit.one("Group", user)]
             key = f"{self._prefix}{self.status.action}"
             await self._commands.run_helper(key, unit, Program(argv, {"PATH": OWN_PATH}))
         if unit.kind in {"service", "socket"}:

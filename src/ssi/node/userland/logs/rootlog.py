@@ -14,6 +14,7 @@ import fcntl
 import os
 
 from ssi.common.logline import LogLine
+from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.userland.root import script_argv
 
@@ -25,27 +26,6 @@ MAX_PENDING = 500
 
 PIPE = 256 * 1024
 AGAIN_S = 1.0
-
-# One process writes all files. The awk of busybox does not wait until a buffer is full.
-# A boot begins new files, so a crash's last lines are in the previous files. The
-# program comes by a descriptor, so that a list of processes has one short line.
-WRITER = """\
-cd /var/log/cluster || exit
-[ -z "$2" ] || for log in *.log; do [ -s "$log" ] && mv "$log" "$log.1"; done
-exec busybox awk -v limit="$1" -f /proc/self/fd/3 3<<'END'
-{
-    file = $4
-    sub(/:$/, ".log", file)
-    print >>file
-    fflush(file)
-    if ((size[file] += length + 1) > limit) {
-        close(file)
-        system("mv " file " " file ".1")
-        size[file] = 0
-    }
-}
-END
-"""
 
 
 class RootLog:
@@ -107,7 +87,7 @@ class RootLog:
                 begin = "begin" if self._begin else ""
                 self._begin = False
                 process = await asyncio.create_subprocess_exec(
-                    *script_argv(WRITER, str(LIMIT), begin),
+                    *script_argv(read_script("write-logs.sh"), str(LIMIT), begin),
                     stdin=read_end,
                     stdout=asyncio.subprocess.DEVNULL,
                     stderr=asyncio.subprocess.DEVNULL,

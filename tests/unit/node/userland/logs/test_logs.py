@@ -14,6 +14,8 @@ import pytest
 from ssi.common.hostmessages import Log
 from ssi.common.logfile import Tail
 from ssi.common.logline import LogLine, parse_line
+from ssi.host.build.ramdisk import TREE
+from ssi.node.base import scripts
 from ssi.node.base.logs import EARLY, NodeLog, set_view
 from ssi.node.base.waiting import wait_until
 from ssi.node.userland.logs import daemonlogs, hostlog, kernellog, rootlog
@@ -115,6 +117,7 @@ def test_excess_lines_for_the_host_are_dropped_and_counted(monkeypatch: pytest.M
 
 
 def test_a_pipe_that_is_full_blocks_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rootlog, "read_script", lambda _: "")
     monkeypatch.setattr(rootlog, "script_argv", lambda *_: ["sleep", "60"])
 
     async def run() -> None:
@@ -135,8 +138,9 @@ def test_a_pipe_that_is_full_blocks_nobody(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_what_the_root_gets(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    script = rootlog.WRITER.replace("/var/log/cluster", str(tmp_path))
-    monkeypatch.setattr(rootlog, "WRITER", script)
+    monkeypatch.setattr(scripts, "DIRECTORY", TREE / scripts.DIRECTORY.relative_to("/"))
+    script = scripts.read_script("write-logs.sh").replace("/var/log/cluster", str(tmp_path))
+    monkeypatch.setattr(rootlog, "read_script", {"write-logs.sh": script}.get)
     monkeypatch.setattr(rootlog, "LIMIT", 1000)
     monkeypatch.setattr(rootlog, "AGAIN_S", 0.01)
     monkeypatch.setattr(
