@@ -27,7 +27,7 @@ from ssi.node.daemon.boot import Boot
 from ssi.node.daemon.leave import leave
 from ssi.node.daemon.shared import Shared
 from ssi.node.migration.space import ProcessSpace
-from ssi.node.process.supervision import Supervisor
+from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.address.service import ClusterAddress
 from ssi.node.services.feed.feed import Feed
 from ssi.node.services.init.services import InitServices
@@ -106,7 +106,7 @@ async def run(  # noqa: PLR0915 - only wiring
         proc = Proc(
             cluster, ics, launcher, space.locator, Control(space.departures, space.obstacles)
         )
-        supervisor = Supervisor(cluster, space.rpc, space.locator, launcher, ics)
+        supervisor = ServiceSupervisor(cluster, space.rpc, space.locator, launcher, ics)
         init = InitServices(cluster, supervisor, settings.console, ics)
         ics.serve(RunCommand.answered_by(partial(run_command, launcher)))
         leveller = Leveller(cluster, ics, space)

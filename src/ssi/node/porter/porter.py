@@ -44,7 +44,7 @@ _OURS = 1 << 57
 """Set in the numbers of ssid's own calls, as opposed to the kernel's requests."""
 
 
-class End(Record):
+class ServedEnd(Record):
     """An object of this node that another node has open."""
 
     kind: Kind
@@ -75,13 +75,13 @@ class Porter:
         """The PIDs of ghosts by key; 0 for a ghost that has not started yet."""
         self._closes: list[Frame] = []
         """The frames that close ghosts' descriptors, while the porter is not ready."""
-        self.ends: dict[tuple[Kind, int], End] = {}
+        self.ends: dict[tuple[Kind, int], ServedEnd] = {}
         """The objects that other nodes have open here."""
-        self.on_held: dict[Kind, Callable[[End, Sequence[int]], None]] = collections.defaultdict(
-            lambda: lambda _end, fds: close_all(fds)
+        self.on_held: dict[Kind, Callable[[ServedEnd, Sequence[int]], None]] = (
+            collections.defaultdict(lambda: lambda _end, fds: close_all(fds))
         )
         """Called with each end and its attached descriptors, which the callee then owns."""
-        self.on_close: dict[Kind, Callable[[End], None]] = collections.defaultdict(
+        self.on_close: dict[Kind, Callable[[ServedEnd], None]] = collections.defaultdict(
             lambda: lambda _: None
         )
         """Called when an end is closed."""
@@ -311,7 +311,7 @@ class Porter:
     def _on_packet(self, packet: bytes, fds: Sequence[int]) -> None:
         frame = Frame.unpack(packet)
         if frame.type == Type.HELD:
-            end = End(frame.kind, frame.end, frame.data)
+            end = ServedEnd(frame.kind, frame.end, frame.data)
             self.ends[frame.kind, frame.end] = end
             self.on_held[frame.kind](end, fds)
             return

@@ -51,7 +51,7 @@ _PIDFD_INFO_EXIT = 8
 _INFO = struct.Struct("=Q52xi")
 
 
-class Process(Record):
+class ServiceProcess(Record):
     """A process or its ghost; `key` names the launcher's job, if the launcher is its parent."""
 
     pid: int = 0
@@ -61,7 +61,7 @@ class Process(Record):
     """The node that has the process; 0 is the reader's node."""
 
 
-class End(Record):
+class ProcessExit(Record):
     """How a process has ended."""
 
     code: int | None = None
@@ -70,23 +70,23 @@ class End(Record):
     """Whether the process has died with another node."""
 
 
-class FindMain(Request[Process | None], kind="main-find"):
+class FindMain(Request[ServiceProcess | None], kind="main-find"):
     """Name the chosen process `pid`; without a PID, the oldest whose parent is not chosen."""
 
     choice: Choice
     pid: Natural
 
 
-class WaitMain(Request[End], kind="main-wait"):
+class WaitMain(Request[ProcessExit], kind="main-wait"):
     """Answer when the process has ended."""
 
-    process: Process
+    process: ServiceProcess
 
 
 class SignalMain(Request[None], kind="main-signal"):
     """Signal the process, or the group that it leads."""
 
-    process: Process
+    process: ServiceProcess
     number: Annotated[int, range(signal.NSIG)]
     group: bool
     once: str = dataclasses.field(default_factory=make_token)
@@ -106,7 +106,7 @@ def _find_main(pids: Collection[int], skipped: Collection[int], wanted: int) -> 
     return min(found, key=lambda pid: int(lineage[pid][START]), default=0)
 
 
-def _read_exit(process: Process, pidfd: int) -> int | None:
+def _read_exit(process: ServiceProcess, pidfd: int) -> int | None:
     """Return the wait status of another parent's child, which has just ended."""
     with contextlib.suppress(OSError, IndexError):
         fields = read_stat(process.pid)
@@ -126,7 +126,7 @@ def _sync_root() -> None:
         LIBC.syncfs(fd)
 
 
-class Supervisor:
+class ServiceSupervisor:
     """Starts, follows and stops the processes of this node's services."""
 
     def __init__(
@@ -170,28 +170,28 @@ class Supervisor:
         fds: Sequence[int],
         mark: Mark | None = None,
         limits: Mapping[int, tuple[int, int]] | None = None,
-    ) -> Process:
+    ) -> ServiceProcess:
         """Start a job, unless one has this key already; raises OSError, SsiError."""
         await self.launcher.wait_connected()
         if mark:
             marked = dict(enumerate(make_limits(self.launcher.pid, mark))) | dict(limits or {})
             program = dataclasses.replace(program, limits=list(marked.values()))
         pid = await self.launcher.start(key, program, fds)
-        return Process(pid, find_start(pid), key)
+        return ServiceProcess(pid, find_start(pid), key)
 
-    async def wait(self, process: Process) -> End:
+    async def wait(self, process: ServiceProcess) -> ProcessExit:
         """Return when a process has ended."""
         if process.node not in {0, self._cluster.node}:
             with contextlib.suppress(NodeLost):
                 return await self.rpc.ask(process.node, WaitMain(process), timeout_s=FOREVER_S)
-            return End(is_lost=True)
+            return ProcessExit(is_lost=True)
         code = await self._wait_here(process)
-        return End(code, self._locator.ghosts.lost.get(process.pid) == process.start_time)
+        return ProcessExit(code, self._locator.ghosts.lost.get(process.pid) == process.start_time)
 
-    async def _answer_wait(self, request: WaitMain, _: Call) -> End:
+    async def _answer_wait(self, request: WaitMain, _: Call) -> ProcessExit:
         return await self.wait(request.process)
 
-    async def _wait_here(self, process: Process) -> int | None:
+    async def _wait_here(self, process: ServiceProcess) -> int | None:
         await self.launcher.wait_connected()
         job = self.launcher.job_of(process.key)
         if job and job[0] == process.pid:
@@ -206,7 +206,7 @@ class Supervisor:
                 return None if ended is None else os.waitstatus_to_exitcode(ended)
         return None
 
-    async def find_main(self, choice: Choice, pid: int = 0) -> Process | None:
+    async def find_main(self, choice: Choice, pid: int = 0) -> ServiceProcess | None:
         """Return process `pid` of a lineage, or else its oldest process with a parent outside."""
         request = FindMain(choice, pid)
         if (found := await self._answer_find(request)) or not choice.floats:
@@ -214,7 +214,7 @@ class Supervisor:
         answers = await self.rpc.ask_all(self.lineages.everywhere(choice), request)
         return next(filter(None, answers.values()), None)
 
-    async def _answer_find(self, request: FindMain, _: Call | None = None) -> Process | None:
+    async def _answer_find(self, request: FindMain, _: Call | None = None) -> ServiceProcess | None:
         pids, node = await self.lineages.list_here(request.choice), self._cluster.node
         pids.discard(request.choice.leader)
         # The ghost at home counts for a process that has moved.
@@ -223,10 +223,10 @@ class Supervisor:
         homes = {pid for pid in away if origin_of(pid) == node}
         skipped = (locator.hidden | {body.pid for body in locator.bodies.all}) - homes
         pid = await by_own_thread(lambda: _find_main(pids, skipped, request.pid))
-        return Process(pid, find_start(pid), node=node) if pid else None
+        return ServiceProcess(pid, find_start(pid), node=node) if pid else None
 
     async def stop(
-        self, process: Process, number: int, *, timeout_s: float | None, group: bool = True
+        self, process: ServiceProcess, number: int, *, timeout_s: float | None, group: bool = True
     ) -> bool:
         """Send a signal, and SIGKILL after `timeout_s`; return False if SIGKILL was needed.
 
@@ -240,7 +240,7 @@ class Supervisor:
         await self.wait(process)
         return False
 
-    async def signal(self, process: Process, number: int, *, group: bool = False) -> None:
+    async def signal(self, process: ServiceProcess, number: int, *, group: bool = False) -> None:
         """Signal a process, unless it has ended."""
         if process.node not in {0, self._cluster.node}:
             await self.rpc.tell(process.node, SignalMain(process, number, group))

@@ -12,7 +12,7 @@ import pytest
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import find_start
 from ssi.node.process.lineages import Choice, SignalLineage
-from ssi.node.process.supervision import Process, SignalMain, Supervisor
+from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor, SignalMain
 from ssi.node.services.units.notices import Notice, Notices
 from support import children
 from support.ics import TIMEOUT_S, running
@@ -46,11 +46,11 @@ async def send_two_twice(serve, make_request):
 
 def supervise(pid):
     locator = Mock(hidden=set(), ghosts=Mock(pids=set()))
-    return lambda ics: Supervisor(Mock(node=origin_of(pid)), Mock(), locator, Mock(), ics)
+    return lambda ics: ServiceSupervisor(Mock(node=origin_of(pid)), Mock(), locator, Mock(), ics)
 
 
 def test_a_main_process_gets_a_repeated_signal_once(counter):
-    main = Process(counter.pid, find_start(counter.pid))
+    main = ServiceProcess(counter.pid, find_start(counter.pid))
     asyncio.run(send_two_twice(supervise(main.pid), lambda: SignalMain(main, QUEUED, group=False)))
     assert counter.communicate()[0] == b"2\n"
 

@@ -20,7 +20,7 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.state.view import View
 from ssi.node.migration.space import ProcessSpace
-from ssi.node.process.supervision import Supervisor
+from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.leveller.service import Leveller
 from ssi.node.userland.local import LocalServer, Output, Request
 
@@ -37,7 +37,7 @@ class Invocation:
     ics: Ics
     space: ProcessSpace
     leveller: Leveller
-    supervisor: Supervisor
+    supervisor: ServiceSupervisor
     request: Request
     output: Output
     options: argparse.Namespace

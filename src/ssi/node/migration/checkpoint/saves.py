@@ -86,7 +86,7 @@ class ListSaveObstacles(ListObstacles, kind="save-obstacles"):
 
 
 class Save(Request[None], kind="save"):
-    """Dump a process. The parts, in turn: Size, the landing's Address, and End."""
+    """Dump a process. The parts, in turn: Size, the landing's Address, and FileWritten."""
 
     pid: Pid
     caller: Caller
@@ -97,7 +97,7 @@ class Size(Record):
     pages: Natural
 
 
-class End(Record):
+class FileWritten(Record):
     """The file is written."""
 
     kill: bool
@@ -113,7 +113,7 @@ class Taken:
 
     async def end(self, *, kill: bool) -> None:
         """Kill or release a held process after the file is written; raises SsiError."""
-        await self.stream.send(End(kill))
+        await self.stream.send(FileWritten(kill))
         await self.stream.answer()
 
 
@@ -231,7 +231,7 @@ class Saves:
                 await transfer.alone(connection, transfer.send_images, dump.directory)
                 # Wait until the file is written.
                 async with asyncio.timeout(ANSWER_S):
-                    end = await call.receive(End)
+                    end = await call.receive(FileWritten)
                 if end and end.kill:
                     dump.decide(Answer(Verdict.KILL))
         except OSError as error:

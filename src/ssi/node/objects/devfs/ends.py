@@ -25,17 +25,17 @@ FOPEN_STREAM = 1 << 4
 
 
 @dataclasses.dataclass(slots=True, eq=False)
-class End(FarEnd):
+class DeviceEnd(FarEnd):
     """An open foreign device."""
 
     streams: bool
 
 
-class Ends(FarEnds[End]):
+class DeviceEnds(FarEnds[DeviceEnd]):
     """The foreign devices that this node has open (image/kernel/patches/cuse-foreign.patch)."""
 
     def __init__(self, inodes: Inodes, porter: Porter, rpc: Rpc) -> None:
-        super().__init__(Kind.DEVICE, End, porter, rpc)
+        super().__init__(Kind.DEVICE, DeviceEnd, porter, rpc)
         self._inodes = inodes
         self.answer = answer_by({Op.OPEN: self._open, Op.RELEASE: self._release})
 
@@ -43,7 +43,7 @@ class Ends(FarEnds[End]):
         end = self._find_opened(request.number) or await self._open_there(request)
         return self._pack_opened(end, FOPEN_STREAM if end.streams else 0)
 
-    async def _open_there(self, request: Request) -> End:
+    async def _open_there(self, request: Request) -> DeviceEnd:
         flags, _ = OPEN.unpack_from(request.payload)
         # The kernel may still know the name of a device whose node is gone.
         lost = errno.ENOENT

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
-from ssi.node.objects.devfs.ends import Ends
+from ssi.node.objects.devfs.ends import DeviceEnds
 from ssi.node.objects.devfs.inodes import Inodes
 from ssi.node.objects.devfs.own import StatDevice, answer_stat
 from ssi.node.objects.devfs.tree import Tree
@@ -30,7 +30,7 @@ class Devices:
         inodes = Inodes()
         self._tree = Tree(inodes, rpc, ics, self._find_root)
         self._shown = shown
-        device.openers[Kind.DEVICE] = Ends(inodes, device.porter, rpc)
+        device.openers[Kind.DEVICE] = DeviceEnds(inodes, device.porter, rpc)
         ics.serve(StatDevice.answered_by(partial(answer_stat, self._find_root)))
 
     def _find_root(self) -> Path:

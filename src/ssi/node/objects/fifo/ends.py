@@ -30,7 +30,7 @@ LATE_S = 5.0
 
 
 @dataclasses.dataclass(slots=True, eq=False)
-class End(FarEnd):
+class FifoEnd(FarEnd):
     """An end of a foreign FIFO."""
 
     name: str
@@ -38,11 +38,11 @@ class End(FarEnd):
     closing: bool = False
 
 
-class Ends(FarEnds[End]):
+class FifoEnds(FarEnds[FifoEnd]):
     """This node's ends of foreign FIFOs (image/kernel/patches/cuse-foreign.patch)."""
 
     def __init__(self, homes: Homes, porter: Porter, rpc: Rpc, ics: Ics) -> None:
-        super().__init__(Kind.FIFO, End, porter, rpc, RouteFlag.MOVES)
+        super().__init__(Kind.FIFO, FifoEnd, porter, rpc, RouteFlag.MOVES)
         self._homes = homes
         self._tasks = Tasks()
         self.answer = answer_by({Op.OPEN: self._open, Op.RELEASE: self._release})

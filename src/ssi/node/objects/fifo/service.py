@@ -7,7 +7,7 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
-from ssi.node.objects.fifo.ends import Ends
+from ssi.node.objects.fifo.ends import FifoEnds
 from ssi.node.objects.fifo.homes import Homes
 from ssi.node.objects.fifo.pipes import Pipes
 from ssi.node.porter.frames import Kind
@@ -23,7 +23,7 @@ class Fifos:
     ) -> None:
         self._homes = Homes(cluster)
         self._porter = porter
-        self._ends = Ends(self._homes, porter, rpc, ics)
+        self._ends = FifoEnds(self._homes, porter, rpc, ics)
         self._pipes = Pipes(self._homes, porter, rpc, ics)
         device.openers[Kind.FIFO] = self._ends
 

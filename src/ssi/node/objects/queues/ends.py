@@ -35,7 +35,7 @@ _WORDS = struct.Struct("=qII")
 
 
 @dataclasses.dataclass(slots=True, eq=False)
-class End(FarEnd):
+class QueueEnd(FarEnd):
     """An end of a foreign queue."""
 
     about: bytes
@@ -44,11 +44,11 @@ class End(FarEnd):
     """The process to notify (notifications.py)."""
 
 
-class Ends(FarEnds[End]):
+class QueueEnds(FarEnds[QueueEnd]):
     """This node's ends of foreign queues."""
 
     def __init__(self, homes: Homes, own: Own, porter: Porter, rpc: Rpc) -> None:
-        super().__init__(Kind.QUEUE, End, porter, rpc, RouteFlag.MOVES)
+        super().__init__(Kind.QUEUE, QueueEnd, porter, rpc, RouteFlag.MOVES)
         self._homes = homes
         self._own = own
         self._asked: dict[int, int] = {}
@@ -74,7 +74,7 @@ class Ends(FarEnds[End]):
         for end in self:
             self._follow(end)
 
-    def _follow(self, end: End) -> None:
+    def _follow(self, end: QueueEnd) -> None:
         home = self._homes.follow(end.home)
         if home is None:
             self._porter.remove_route(self._handle(end))
@@ -84,7 +84,7 @@ class Ends(FarEnds[End]):
             self._save(end)
         self._route(end)
 
-    async def _do(self, end: End, number: int, operation: Operation, value: int = 0) -> int:
+    async def _do(self, end: QueueEnd, number: int, operation: Operation, value: int = 0) -> int:
         """Perform an operation at the queue's home or its heir; return the result."""
         frame = Frame(Type.CALL, Kind.QUEUE, operation, Flag.KEPT, value=value, end=end.end)
         while home := self._homes.follow(end.home):
@@ -213,7 +213,7 @@ class Ends(FarEnds[End]):
             self._tasks.spawn(self._await_note(end, note))
         return CONTROLLED.pack(0, 0, 0, 0)
 
-    async def _await_note(self, end: End, note: Note) -> None:
+    async def _await_note(self, end: QueueEnd, note: Note) -> None:
         comes = await self._do(end, note.number, Operation.AWAIT) == 1
         if end.note == note:
             # Clear the note first: notifying twice would be worse than never.

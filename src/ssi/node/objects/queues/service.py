@@ -10,7 +10,7 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
 from ssi.node.objects.mount import QUEUES, open_channel
-from ssi.node.objects.queues.ends import Ends
+from ssi.node.objects.queues.ends import QueueEnds
 from ssi.node.objects.queues.homes import Homes
 from ssi.node.objects.queues.own import Own
 from ssi.node.objects.queues.tree import Tree
@@ -42,7 +42,7 @@ class Queues:
         heirs = Heirs(Kind.QUEUE, Snapshots(Kind.QUEUE), porter, cluster, rpc, ics)
         self._own = Own(self._homes, porter, heirs, ics)
         taking.makers.append(self._own.take)
-        self._ends = Ends(self._homes, self._own, porter, rpc)
+        self._ends = QueueEnds(self._homes, self._own, porter, rpc)
         self._tree = Tree(self._homes, self._ends, rpc)
         device.openers[Kind.QUEUE] = self._ends
         device.on_answered.append(self._ends.settle)

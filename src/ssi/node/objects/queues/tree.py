@@ -16,7 +16,7 @@ from ssi.node.base.fuse import Attributes, Entry, Op, Request
 from ssi.node.base.fusechannel import answer_by
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
-from ssi.node.objects.queues.ends import Ends
+from ssi.node.objects.queues.ends import QueueEnds
 from ssi.node.objects.queues.homes import Homes, queue_name
 from ssi.node.objects.queues.own import ReadQueueFile
 
@@ -45,7 +45,7 @@ async def _refuse(_: Request) -> bytes:
 class Tree:
     """Answers the kernel's requests."""
 
-    def __init__(self, homes: Homes, ends: Ends, rpc: Rpc) -> None:
+    def __init__(self, homes: Homes, ends: QueueEnds, rpc: Rpc) -> None:
         self._homes = homes
         self._ends = ends
         self._rpc = rpc

@@ -20,7 +20,7 @@ from pathlib import Path
 from ssi.node.base.tasks import Tasks
 from ssi.node.objects.relay.saved import Saved, pass_descriptors
 from ssi.node.porter.frames import Frame, Kind, Operation, Type
-from ssi.node.porter.porter import End, Porter
+from ssi.node.porter.porter import Porter, ServedEnd
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.lifecycle.body import Body
 
@@ -65,13 +65,13 @@ class Relays:
         porter.on_held[Kind.RELAY] = self._on_held
         porter.on_close[Kind.RELAY] = self._on_gone
 
-    def _on_held(self, end: End, fds: Sequence[int]) -> None:
+    def _on_held(self, end: ServedEnd, fds: Sequence[int]) -> None:
         inode, handle, state, move = _ABOUT.unpack(end.about)
         name = move.rstrip(b"\0").decode()
         self._relays[end.number] = Relay(end.number, inode, handle, State(state), name)
         self._made.update((end.number, fd) for fd in fds)
 
-    def _on_gone(self, end: End) -> None:
+    def _on_gone(self, end: ServedEnd) -> None:
         self._relays.pop(end.number, None)
 
     def find(self, inode: int) -> Relay | None:

@@ -40,7 +40,7 @@ from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.unix.bound import TCP_LISTEN, find_bound, is_log_of
 from ssi.node.objects.unix.links import Links, LinkSpec, Role
 from ssi.node.porter.frames import Kind
-from ssi.node.porter.porter import End, Porter
+from ssi.node.porter.porter import Porter, ServedEnd
 from ssi.node.process.device import OPEN, Device
 
 logger = logging.getLogger(__name__)
@@ -223,7 +223,7 @@ class UnixSockets:
                 del self._sending[key]
                 self._links.finish(known)
 
-    def _forget(self, end: End) -> None:
+    def _forget(self, end: ServedEnd) -> None:
         for key, (known, _) in list(self._sending.items()):
             if known == end.number:
                 del self._sending[key]

@@ -14,7 +14,7 @@ from ssi.node.base.marks import Mark
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import Ran
 from ssi.node.process.lineages import Choice
-from ssi.node.process.supervision import Supervisor
+from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.init.jobs import TERM_S, Jobs
 from ssi.node.services.init.plan import Task, lineage_of, list_lasting, list_tasks
 
@@ -44,7 +44,7 @@ class _Run:
 class Executor:
     """Follows the plan."""
 
-    def __init__(self, cluster: Cluster, jobs: Jobs, supervisor: Supervisor) -> None:
+    def __init__(self, cluster: Cluster, jobs: Jobs, supervisor: ServiceSupervisor) -> None:
         self.changes = Changes()
         """Notified when a job has ended, and when the replicated state has changed."""
         self._cluster = cluster

@@ -12,7 +12,7 @@ from ssi.common.textfile import decode_text
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import SetEntries
 from ssi.node.cluster.state.inittab import CONSOLE, Inittab, parse_inittab
-from ssi.node.process.supervision import Supervisor
+from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.orders import propose_enabled
 from ssi.node.userland.inside import in_userland
@@ -63,7 +63,7 @@ def propose_inittab(cluster: Cluster, inittab: Inittab) -> None:
     cluster.propose(SetEntries(inittab.entries, inittab.default_level))
 
 
-async def begin(cluster: Cluster, supervisor: Supervisor) -> None:
+async def begin(cluster: Cluster, supervisor: ServiceSupervisor) -> None:
     """Read the file for the first time if this is the init node; return when a node has read it.
 
     The next init node keeps these entries, even if a user edits the file meanwhile.

@@ -17,7 +17,7 @@ from ssi.node.base.processes import find_start
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.inittab import Entry
-from ssi.node.process.supervision import Process, Supervisor
+from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.userland.launcher import LOST, Program
 
 logger = logging.getLogger(__name__)
@@ -47,7 +47,7 @@ def _open_standard(root: str) -> tuple[io.FileIO, io.FileIO]:
 class Jobs:
     """The jobs of this node. One task at a time may run or stop one key."""
 
-    def __init__(self, cluster: Cluster, supervisor: Supervisor, console: str) -> None:
+    def __init__(self, cluster: Cluster, supervisor: ServiceSupervisor, console: str) -> None:
         self._cluster = cluster
         self._supervisor = supervisor
         self._launcher = supervisor.launcher
@@ -116,7 +116,7 @@ class Jobs:
         if status:
             logger.warning("%s ended with status %d", what, status)
 
-    async def _start(self, key: str, program: Program, mark: Mark | None) -> Process:
+    async def _start(self, key: str, program: Program, mark: Mark | None) -> ServiceProcess:
         while True:
             await self._launcher.wait_connected()
             try:
@@ -133,7 +133,7 @@ class Jobs:
     async def stop(self, key: str) -> None:
         """Stop the job under `key`: SIGTERM, then SIGKILL; return when the job is gone."""
         pid = self._launcher.pid_of(key) or 0
-        process = Process(pid, find_start(pid), key)
+        process = ServiceProcess(pid, find_start(pid), key)
         if pid and not await self._supervisor.stop(process, signal.SIGTERM, timeout_s=TERM_S):
             logger.warning("job %s does not end: killed", key)
 

@@ -8,7 +8,7 @@ import asyncio
 from ssi.node.base.health import auto_restart
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
-from ssi.node.process.supervision import Supervisor
+from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.init.events import follow_events, follow_keys
 from ssi.node.services.init.executor import Executor
 from ssi.node.services.init.inittab import begin
@@ -21,7 +21,9 @@ from ssi.node.services.units.manager import Manager
 class InitServices:
     """Entries, units, events, keys and keepalive; ShutdownDriver waits for `executor`."""
 
-    def __init__(self, cluster: Cluster, supervisor: Supervisor, console: str, ics: Ics) -> None:
+    def __init__(
+        self, cluster: Cluster, supervisor: ServiceSupervisor, console: str, ics: Ics
+    ) -> None:
         self._cluster = cluster
         self._supervisor = supervisor
         self._units = Manager(cluster, self._supervisor, ics)

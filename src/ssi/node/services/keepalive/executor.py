@@ -11,7 +11,7 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.keepalive import Place
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice, Lineages
-from ssi.node.process.supervision import Supervisor
+from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.keepalive.plan import Step, find_moved, lineage_of, list_steps, next_time
 from ssi.node.services.keepalive.run import PREFIX, Run
 
@@ -19,7 +19,7 @@ from ssi.node.services.keepalive.run import PREFIX, Run
 class Executor:
     """Follows a run for each slot that this node holds."""
 
-    def __init__(self, cluster: Cluster, supervisor: Supervisor) -> None:
+    def __init__(self, cluster: Cluster, supervisor: ServiceSupervisor) -> None:
         self._cluster = cluster
         self._supervisor = supervisor
         self._launcher = supervisor.launcher

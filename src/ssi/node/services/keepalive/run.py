@@ -33,7 +33,7 @@ from ssi.node.cluster.state.program import Program, Spread
 from ssi.node.cluster.state.slots import ENDS, UNKNOWN, Slot, SlotState
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.process.lineages import Choice
-from ssi.node.process.supervision import Process, Supervisor
+from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.keepalive.plan import is_time, lineage_of
 from ssi.node.userland.accounts import Account, find_account
 from ssi.node.userland.launcher import Program as Start
@@ -81,7 +81,7 @@ def _is_new_copy(pid: int, name: bytes) -> bool:
 class Run:
     """Follows one run, which the replicated state has given to this node."""
 
-    def __init__(self, cluster: Cluster, supervisor: Supervisor, number: int) -> None:
+    def __init__(self, cluster: Cluster, supervisor: ServiceSupervisor, number: int) -> None:
         self._cluster = cluster
         self._supervisor = supervisor
         self._launcher = supervisor.launcher
@@ -130,8 +130,8 @@ class Run:
         )
 
     @property
-    def _process(self) -> Process:
-        return Process(self._pid, self._start_time, self._key)
+    def _process(self) -> ServiceProcess:
+        return ServiceProcess(self._pid, self._start_time, self._key)
 
     @property
     def _local_choice(self) -> Choice:

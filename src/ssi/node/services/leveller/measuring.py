@@ -40,7 +40,7 @@ REFERENCE_S = 0.0002
 
 
 @dataclasses.dataclass(slots=True)
-class Process:
+class MeasuredProcess:
     """A process of the userland, as last seen."""
 
     pid: int
@@ -134,7 +134,7 @@ class Meter:
         self._node = node
         self.speed = measure_speed()
         self.cpus = os.cpu_count() or 1
-        self.processes: dict[int, Process] = {}
+        self.processes: dict[int, MeasuredProcess] = {}
         self._ticks = parse_busy(read_text("/proc/stat"))
         self._measure()
 
@@ -184,7 +184,7 @@ class Meter:
         busiest = sorted(parts, key=parts.__getitem__, reverse=True)[:GUESTS]
         return tuple((pid, round(parts[pid], 2)) for pid in busiest)
 
-    def _find_guest(self, process: Process) -> int:
+    def _find_guest(self, process: MeasuredProcess) -> int:
         """Return the process or its nearest ancestor that is another node's; 0 if none is."""
         for _ in self.processes:  # a reused PID could close a circle
             if origin_of(process.pid) != self._node:
@@ -202,7 +202,7 @@ class Meter:
             try:
                 if pid not in self.processes:
                     file = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
-                    self.processes[pid] = Process(pid, file)
+                    self.processes[pid] = MeasuredProcess(pid, file)
                 self.processes[pid].look(now_s)
             except (OSError, IndexError):
                 self._forget({pid})
@@ -214,7 +214,7 @@ class Meter:
                     os.close(process.file)
 
 
-def describe(process: Process, now_s: float, moved_s: float | None) -> Job:
+def describe(process: MeasuredProcess, now_s: float, moved_s: float | None) -> Job:
     """Return the figures of a process that a choice needs; `moved_s` is its arrival time."""
     start_s = process.first_s if moved_s is None else moved_s
     return Job(

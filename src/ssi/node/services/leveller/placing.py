@@ -22,7 +22,7 @@ from ssi.node.process.location import Locator
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Load
 from ssi.node.services.leveller.loads import Loads
-from ssi.node.services.leveller.measuring import Process
+from ssi.node.services.leveller.measuring import MeasuredProcess
 from ssi.node.services.leveller.programs import Programs, find_programs
 
 WORTH_S = 0.05
@@ -56,13 +56,13 @@ def find_limit(loads: Mapping[int, Load], own: int) -> int | None:
     return next((queue for queue in queues if choose_node(both, own, queue) != own), None)
 
 
-def count_queue(processes: Collection[Process], begun: Collection[int]) -> float:
+def count_queue(processes: Collection[MeasuredProcess], begun: Collection[int]) -> float:
     """Return how many CPUs `processes` want now; the `begun` were just told to begin here.
 
     A process that is on its way to an exec does not count: it will choose its node later.
     """
 
-    def count(one: Process) -> float:
+    def count(one: MeasuredProcess) -> float:
         if one.name == PLACE:
             return one.pid in begun
         is_running = one.is_running and (one.is_worker or not one.is_fork)
@@ -126,7 +126,7 @@ class Placing:
             {**possible, own: here}, own, LONGEST_QUEUE if elsewhere else queue
         ), here
 
-    def _list_rivals(self, pid: int, parent: int) -> list[Process]:
+    def _list_rivals(self, pid: int, parent: int) -> list[MeasuredProcess]:
         """Return the processes beside which `pid` would run.
 
         Its parent and its neighbours in a pipeline run now, but mostly to wait for `pid`.

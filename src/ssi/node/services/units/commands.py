@@ -12,7 +12,7 @@ from ssi.common.tools import BIN
 from ssi.node.base.marks import Mark
 from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
-from ssi.node.process.supervision import Process, Supervisor
+from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.units import execution
 from ssi.node.services.units.unit import Command, Unit
 from ssi.node.userland.inside import in_userland
@@ -30,7 +30,7 @@ Sockets = Sequence[tuple[str, int]]
 class Commands:
     """The commands of one unit. A logger is a job of the launcher, so output outlives ssid."""
 
-    def __init__(self, supervisor: Supervisor) -> None:
+    def __init__(self, supervisor: ServiceSupervisor) -> None:
         self._supervisor = supervisor
         self._log = -1
 
@@ -68,7 +68,7 @@ class Commands:
         mark: Mark,
         variables: Mapping[str, str],
         sockets: Sockets | None,
-    ) -> Process:
+    ) -> ServiceProcess:
         """Start a command; `sockets` is None unless it is ExecStart=. Raises OSError, SsiError."""
         fds = [fd for _, fd in sockets or ()]
         is_inetd = bool(fds) and unit.one("StandardInput") == "socket"

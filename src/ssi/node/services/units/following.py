@@ -9,7 +9,7 @@ import dataclasses
 import functools
 
 from ssi.node.base.marks import mark_process
-from ssi.node.process.supervision import Process, Supervisor
+from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.units import execution, lifecycle
 from ssi.node.services.units.lifecycle import DOWN, Phase
 from ssi.node.services.units.notices import Notice, Notices
@@ -22,30 +22,30 @@ PID_FILE_S = 0.05
 class Follower:
     """Follows the main process of one unit."""
 
-    def __init__(self, standing: Standing, supervisor: Supervisor, notices: Notices) -> None:
+    def __init__(self, standing: Standing, supervisor: ServiceSupervisor, notices: Notices) -> None:
         self._standing = standing
         self._supervisor = supervisor
         self._notices = notices
 
-    def note(self, process: Process) -> None:
+    def note(self, process: ServiceProcess) -> None:
         """Record the main process."""
         if (mark := self._standing.mark).sessions:
             with contextlib.suppress(OSError):
                 mark_process(process.pid, dataclasses.replace(mark, main=process.pid))
         self._standing.update(main=process)
 
-    def _set_main(self, process: Process | None) -> None:
+    def _set_main(self, process: ServiceProcess | None) -> None:
         """Follow another of the unit's processes as the main process."""
-        process = process or Process()
+        process = process or ServiceProcess()
         if process.pid != self._standing.status.main or self._standing.status.phase is Phase.FIND:
             self.note(process)
             self._standing.apply(lifecycle.on_main, process.pid)
 
-    async def _find(self, pid: int = 0) -> Process | None:
+    async def _find(self, pid: int = 0) -> ServiceProcess | None:
         choice = dataclasses.replace(self._standing.choice, sessions=True)
         return await self._supervisor.find_main(choice, pid)
 
-    async def _find_heir(self) -> Process | None:
+    async def _find_heir(self) -> ServiceProcess | None:
         """Return the process that PIDFile= names, or that a forking service has left."""
         unit = self._standing.run.unit
         if unit.one("PIDFile"):

@@ -25,7 +25,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.state.services import BY_BOOT, Order, Report, Reported, Verb
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice
-from ssi.node.process.supervision import Supervisor
+from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.units import forwarding, lifecycle, plan, triggers
 from ssi.node.services.units.commands import LOGGER, Sockets
 from ssi.node.services.units.lifecycle import DOWN, UP, Phase
@@ -82,7 +82,7 @@ def _read_commands(pids: Sequence[int]) -> list[tuple[int, str]]:
 class Manager:
     """Follows the replicated state."""
 
-    def __init__(self, cluster: Cluster, supervisor: Supervisor, ics: Ics) -> None:
+    def __init__(self, cluster: Cluster, supervisor: ServiceSupervisor, ics: Ics) -> None:
         self._cluster = cluster
         self._supervisor = supervisor
         self._changes = Changes()

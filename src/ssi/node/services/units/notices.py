@@ -22,7 +22,7 @@ from ssi.node.base.waiting import close_by_thread, wait_readable
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.once import Once, make_token
-from ssi.node.process.supervision import Process, Supervisor
+from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 
 NOTIFY_SOCKET = "/run/ssi/notify"
 """The socket's name in the userland."""
@@ -38,7 +38,7 @@ class Notice(Request[None], kind="unit-notice"):
     pid: Natural
     values: Mapping[str, str]
     lineage: Natural = 0
-    heir: Process = Process()
+    heir: ServiceProcess = ServiceProcess()
     heir_lineage: Natural = 0
     named: Natural = 0
     """The value of MAINPID=; `heir` is only a process of the sender's node."""
@@ -63,7 +63,7 @@ def _describe(pid: int, text: str, here: int) -> tuple[int, Notice]:
     sender, heir = _read_mark(pid), _read_mark(main)
     notice = Notice(pid, values, sender.lineage if sender else 0, named=main)
     if heir and not is_ending(main):
-        process = Process(main, find_start(main), node=here)
+        process = ServiceProcess(main, find_start(main), node=here)
         notice = dataclasses.replace(notice, heir=process, heir_lineage=heir.lineage)
     mark = sender or heir  # a sender that names its successor may have ended
     return mark.node if mark and mark.service and mark.floats else here, notice
@@ -80,7 +80,7 @@ class Notices:
     """The launcher keeps the socket, so that a message waits for the next ssid."""
 
     def __init__(
-        self, supervisor: Supervisor, ics: Ics, take: Callable[[Notice], Awaitable[None]]
+        self, supervisor: ServiceSupervisor, ics: Ics, take: Callable[[Notice], Awaitable[None]]
     ) -> None:
         self._launcher = supervisor.launcher
         self._rpc = supervisor.rpc

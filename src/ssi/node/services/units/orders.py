@@ -23,7 +23,7 @@ from ssi.node.cluster.state.services import (
     list_conflicting,
 )
 from ssi.node.cluster.state.state import State
-from ssi.node.process.supervision import Supervisor
+from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.units import plan
 from ssi.node.services.units.catalog import Catalog, is_run
 from ssi.node.services.units.checks import find_fault
@@ -121,7 +121,7 @@ def _list_generators() -> list[str]:
     return [os.fspath(path) for path in own if path.is_file() and os.access(path, os.X_OK)]
 
 
-async def generate(supervisor: Supervisor) -> None:
+async def generate(supervisor: ServiceSupervisor) -> None:
     """Run the packages' generators, which make units and links, as PostgreSQL's does."""
     if programs := await in_userland(_list_generators):
         commands, key = Commands(supervisor), f"generator.{secrets.token_hex(8)}"
@@ -145,7 +145,7 @@ def _scan(before: Collection[str]) -> tuple[Mapping[str, str], Mapping[str, Link
     return enabled, links, gone
 
 
-async def propose_enabled(cluster: Cluster, supervisor: Supervisor, *, strict: bool) -> None:
+async def propose_enabled(cluster: Cluster, supervisor: ServiceSupervisor, *, strict: bool) -> None:
     """Start the units that have been enabled, and stop those that are gone; raises SsiError.
 
     With `strict`, the units that have been disabled stop too, and the change overrides an order.

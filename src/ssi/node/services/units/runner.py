@@ -19,7 +19,7 @@ from ssi.common.tools import OWN_PATH
 from ssi.node.base.processes import find_start
 from ssi.node.base.scripts import read_script
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.process.supervision import Process, Supervisor
+from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.units import execution, forwarding, journal, lifecycle, plan, sockets
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.checks import find_fault
@@ -46,7 +46,7 @@ class Runner(Standing):
         self,
         run: Run,
         cluster: Cluster,
-        supervisor: Supervisor,
+        supervisor: ServiceSupervisor,
         changes: Changes,
         list_sockets: Callable[[Run], Sockets],
         notices: Notices,
@@ -259,12 +259,12 @@ class Runner(Standing):
             if self.status.action == status.action:
                 self.apply(lifecycle.on_exited, end.code)
 
-    def _list_jobs(self) -> list[Process]:
+    def _list_jobs(self) -> list[ServiceProcess]:
         launcher = self._supervisor.launcher
         jobs = (
             (key, launcher.pid_of(key)) for key in launcher.keys if key.startswith(self._prefix)
         )
-        return [Process(pid, find_start(pid), key) for key, pid in jobs if pid]
+        return [ServiceProcess(pid, find_start(pid), key) for key, pid in jobs if pid]
 
     async def _kill(self) -> tuple[str, str]:
         unit, supervisor = self.run.unit, self._supervisor

@@ -18,7 +18,7 @@ from ssi.node.base.smallfiles import replace_file
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import Report
 from ssi.node.process.lineages import Choice
-from ssi.node.process.supervision import Process
+from ssi.node.process.supervision import ServiceProcess
 from ssi.node.services.units import lifecycle, plan
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.lifecycle import DOWN, Status
@@ -37,7 +37,7 @@ class Run(Record):
     unit: Unit
     """The unit as it was at its start, or at the last `daemon-reload`."""
     status: Status = Status()
-    main: Process = Process()
+    main: ServiceProcess = ServiceProcess()
     sockets: tuple[str, ...] = ()
     """The socket units whose descriptors a service gets."""
     invocation: str = ""

@@ -10,7 +10,7 @@ import pytest
 from ssi.node.base.pids import first_pid
 from ssi.node.services.leveller.choice import Load
 from ssi.node.services.leveller.loads import Loads
-from ssi.node.services.leveller.measuring import Process
+from ssi.node.services.leveller.measuring import MeasuredProcess
 from ssi.node.services.leveller.placing import count_queue, find_limit
 from ssi.node.services.leveller.programs import Programs
 
@@ -56,7 +56,7 @@ def test_no_program_leaves_a_lone_node_or_a_node_that_is_switched_off():
     ],
 )
 def test_what_counts_on_the_run_queue(facts, count):
-    assert count_queue([Process(**{"pid": 5, "file": -1, **facts})], {6}) == count
+    assert count_queue([MeasuredProcess(**{"pid": 5, "file": -1, **facts})], {6}) == count
 
 
 @pytest.fixture
