@@ -51,7 +51,14 @@ FD_MASK = (1 << FD_BITS) - 1
 
 
 class Bodies(Driver[Body]):
-    """All bodies of this node."""
+    """All bodies of this node.
+
+    A handle names its body by a serial number, and may outlive the body. So no number is given
+    twice in a boot, not even by the next ssid.
+
+    The saved records may be behind the processes. Until `take_over` compares the two, reports of
+    the launchers and views of the cluster change no record.
+    """
 
     def __init__(self, ics: Ics, rpc: Rpc, stand_ins: StandIns, porter: Porter) -> None:
         super().__init__(Body, "bodies", rpc)

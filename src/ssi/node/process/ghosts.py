@@ -53,7 +53,14 @@ STATUSES = range(CONTINUED + 1)
 
 
 class Ghosts(Driver[Ghost]):
-    """All ghosts of this node."""
+    """All ghosts of this node.
+
+    A ghost is a user's process, so its reports are checked: a result counts only for an order to
+    that ghost, and a fork takes over the record only if it belongs to the reporting user.
+
+    A PID may have been reused. So a record's start time, once known, must match before its process
+    is killed, or is recognized when it connects.
+    """
 
     def __init__(self, cluster: Cluster, ics: Ics, porter: Porter, rpc: Rpc) -> None:
         super().__init__(Ghost, "ghosts", rpc)

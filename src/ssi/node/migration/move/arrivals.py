@@ -57,6 +57,16 @@ CHILD_S = 3.0
 
 
 class Arrivals:
+    """The target's side of all moves.
+
+    A process must never run on two nodes. So the restored copy is held until protocol.py decides
+    that it continues; otherwise the copy is killed, with its pager and its lock takers.
+
+    An arrival is saved before the source hears that the copy is ready, and the record stays until
+    CRIU has the verdict. So the next ssid can await the verdict on each saved arrival, and end all
+    others. No arrival begins before `take_over` has sorted them out.
+    """
+
     def __init__(
         self,
         family: Family,

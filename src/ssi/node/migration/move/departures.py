@@ -61,6 +61,16 @@ CHANGES = 4
 
 
 class Departures:
+    """The source's side of all moves.
+
+    A process has at most one departure at a time. A second request is refused while a caller waits
+    for the first, and otherwise waits until the earlier departure is over. A repeated request gets
+    the first one's answer. No move begins before `take_over` has found the previous ssid's moves.
+
+    The last look for obstacles is at the frozen process, which can share nothing new. A process
+    whose move fails gets its connections back. protocol.py decides which of the two copies runs.
+    """
+
     def __init__(
         self,
         foreign: Foreign,

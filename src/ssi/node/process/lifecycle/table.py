@@ -82,7 +82,11 @@ def step(record: R, event: Callable[[R], R], boots: Boots | None) -> tuple[R, li
 
 
 class Table(Generic[R]):
-    """The records of one kind. A record keeps its identity, so that its holders see each change."""
+    """The records of one kind. A record keeps its identity, so that its holders see each change.
+
+    A record and the indexes have changed before the first effect of an event is carried out.
+    Effects are carried out in order, never one within another. A record that is gone stays so.
+    """
 
     def __init__(self, carry_out: Callable[[R, Effect], None]) -> None:
         self._carry_out = carry_out

@@ -80,7 +80,15 @@ def _read_commands(pids: Sequence[int]) -> list[tuple[int, str]]:
 
 
 class Manager:
-    """Follows the replicated state."""
+    """Keeps this node's units in line with the replicated state.
+
+    A unit has at most one runner here. The previous ssid's runs get their runners before any order
+    is passed on, so a restart of ssid starts no running unit again.
+
+    The orders follow from the present state, not from its changes, so a missed change does no harm.
+    A runner's report is proposed whenever it differs from the last one. An instance for one
+    connection gets no order from the state, and is not reported.
+    """
 
     def __init__(self, cluster: Cluster, supervisor: ServiceSupervisor, ics: Ics) -> None:
         self._cluster = cluster

@@ -40,7 +40,16 @@ STRAYS_S = 30.0
 
 
 class Runner(Standing):
-    """A unit on this node."""
+    """A unit on this node.
+
+    lifecycle.py decides each status, and the status is saved before its action begins, so the next
+    ssid goes on from there. One action runs at a time: a new action cancels the former one, whose
+    outcome then counts for nothing.
+
+    A unit must not start here while a former node still holds it. So a start waits until the
+    replicated state has this node's report, and each node that holds the unit is meant to run it.
+    An instance for one connection does not wait: only this node knows it.
+    """
 
     def __init__(
         self,
