@@ -57,7 +57,7 @@ def _hold(pids: Collection[int], stopped: dict[int, int]) -> None:
 def _let_go(stopped: dict[int, int]) -> None:
     for pid, number in stopped.items():
         # The parent of a process that was killed meanwhile is told now: detaching is enough.
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(ProcessLookupError):
             _trace(_PTRACE_DETACH, pid, number)
 
 
