@@ -31,16 +31,16 @@ def read_patches(comment: str | None = None) -> list[Path]:
     ]
 
 
-def _patch_command(patch: Path, tree: Path, option: str) -> Command:
-    always = "-p1", f"--fuzz={FUZZ}", "--no-backup-if-mismatch", "--forward", "--batch", "--silent"
+def _patch_command(patch: Path, tree: Path, option: str, fuzz: int = FUZZ) -> Command:
+    always = "-p1", f"--fuzz={fuzz}", "--no-backup-if-mismatch", "--forward", "--batch", "--silent"
     return Command(["patch", *always, option, "-i", patch], cwd=tree)
 
 
-def apply_patch(patch: Path, tree: Path, version: str) -> None:
+def apply_patch(patch: Path, tree: Path, version: str, fuzz: int = FUZZ) -> None:
     """Apply one patch; raises BuildError with the hunks that do not fit."""
     rejects = tree / "rejected"
     try:
-        run(_patch_command(patch, tree, f"--reject-file={rejects}"))
+        run(_patch_command(patch, tree, f"--reject-file={rejects}", fuzz))
     except BuildError as error:
         said = rejects.read_text(errors="replace") if rejects.exists() else str(error)
         hunks = textwrap.indent("\n".join(said.splitlines()[:SHOWN_LINES]), "  ")
