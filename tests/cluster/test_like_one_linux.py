@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The tests of CPython and coreutils end alike on one node, placed elsewhere, and while moved."""
 
+import contextlib
 import re
 
 import pytest
 
 from ssi.host.paths import TOP
+from ssi.testing import wait_until
 from support.packages import install_packages
 
 OWN_CLUSTER = ("-m", "600")
@@ -58,6 +60,12 @@ def test_the_outcomes_are_those_of_one_node(trio, suite):
     check_outcomes(trio, SUITES[suite])
 
 
+def list_records(trio):
+    words = "grep", "-r", "", "/run/ssi/ghosts", "/run/ssi/bodies"
+    said = "".join(trio.try_run(node, *words, ramdisk=True).out for node in (1, 2, 3))
+    return set(said.splitlines())
+
+
 GET_COREUTILS = """
 cd /root; mkdir -p lists/partial
 cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list | sed -n 's/^deb /deb-src /p' >source.list
@@ -99,4 +107,8 @@ SCRIPTS = (
 def test_the_scripts_of_coreutils_end_as_on_one_node(trio, scripts):
     install_packages(trio, "xz-utils")
     trio.run(1, "sh", "-ec", GET_COREUTILS)
+    before = list_records(trio)
     check_outcomes(trio, [f"/root/coreutils/tests/{name}.sh" for name in scripts])
+    with contextlib.suppress(TimeoutError):
+        wait_until(lambda: list_records(trio) <= before, "the records end with the processes")
+    assert not list_records(trio) - before
