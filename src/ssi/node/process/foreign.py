@@ -384,6 +384,10 @@ class Foreign:
         return Verdict(error=errno.ESRCH if errors == {errno.ESRCH} else 0)
 
     async def _answer_signal_all(self, request: inquiries.SignalAll, _: Call) -> Reply:
+        if not self._launcher.pid:
+            if self._rpc.is_coming(self._rpc.node):
+                return NOBODY
+            await self._launcher.wait_connected()  # ssid has restarted
         return reply_to(lambda: _send_to(self._list_all(0), request.sending, 0))
 
     def _list_all(self, caller: int) -> list[int]:

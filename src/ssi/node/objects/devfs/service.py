@@ -4,14 +4,14 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from pathlib import Path
 
 from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.objects.devfs.ends import DeviceEnds
 from ssi.node.objects.devfs.inodes import Inodes
-from ssi.node.objects.devfs.own import StatDevice, answer_stat
+from ssi.node.objects.devfs.own import Found, StatDevice, answer_stat
 from ssi.node.objects.devfs.tree import Tree
 from ssi.node.objects.mount import DEVICES, open_channel
 from ssi.node.porter.frames import Kind
@@ -27,11 +27,17 @@ class Devices:
     ) -> None:
         """`shown` is set when there is a /devfs."""
         self._launcher = launcher
+        self._rpc = rpc
         inodes = Inodes()
         self._tree = Tree(inodes, rpc, ics, self._find_root)
         self._shown = shown
         device.openers[Kind.DEVICE] = DeviceEnds(inodes, device.porter, rpc)
-        ics.serve(StatDevice.answered_by(partial(answer_stat, self._find_root)))
+        ics.serve(StatDevice.answered_by(self._answer_stat))
+
+    async def _answer_stat(self, request: StatDevice, call: Call) -> Found:
+        if not self._launcher.pid and not self._rpc.is_coming(self._rpc.node):
+            await self._launcher.wait_connected()  # ssid has restarted
+        return await answer_stat(self._find_root, request, call)
 
     def _find_root(self) -> Path:
         """Return the path by which ssid reaches the userland's /dev."""
