@@ -300,3 +300,14 @@ for nice in range(1, 6):
     print(open(f"/proc/{child.pid}/stat").read().split()[18])
 """
     assert trio.python(1, script).split() == [*"12345"]
+
+
+@pytest.mark.slow
+def test_the_cgroup_of_a_sleeping_process_is_alike_on_all_nodes(trio):
+    pid = trio.run(2, "sh", "-c", "setsid sleep 100 >/dev/null 2>&1 & echo $!").strip()
+    look = f"ls /proc >/dev/null; cat /proc/{pid}/cgroup"
+    assert trio.run(1, "sh", "-c", look) == trio.run(2, "sh", "-c", look)
+    join = f"/usr/bin/mount -t cgroup2 no /mnt; mkdir -p /mnt/it; echo {pid} >/mnt/it/cgroup.procs"
+    trio.run(2, "unshare", "-m", "sh", "-ec", join)
+    trio.node(1).wait_until("sh", "-c", f"{look} | grep -x 0::/it")
+    trio.run(2, "kill", pid)

@@ -22,7 +22,7 @@ DIRECTORY = stat.S_IFDIR | 0o555
 OWNERS_DIRECTORY = stat.S_IFDIR | 0o500
 LINK = stat.S_IFLNK | 0o777
 
-TABLE = ("stat", "status", "cmdline", "environ", "comm", "statm", "where")
+TABLE = ("stat", "status", "cmdline", "environ", "comm", "statm", "cgroup", "where")
 """The files made from the rows that nodes report for all their processes."""
 
 GOTO, CANTMOVE = "goto", "cantmove"
@@ -51,7 +51,6 @@ NAMES = {
     ),
     **dict.fromkeys(
         (
-            "cgroup",
             "coredump_filter",
             "gid_map",
             "limits",

@@ -41,6 +41,9 @@ AT_ONCE = 128
 REMEMBERED = 1000
 """A reader that has missed more ends of processes gets all rows."""
 
+Texts = tuple[str, str, bytes]
+"""A process's stat, status and cgroup."""
+
 
 class _Watched:
     """A process whose files stay open between requests, so that a reread is one system call."""
@@ -49,19 +52,24 @@ class _Watched:
         self.row: Row | None = None
         self.changed = 0
         """The number of the change that made `row`."""
-        self.seen = ("", "")
+        self.seen = ("", "", b"")
         self._pid = pid
         self._files: list[int] = []
 
-    def read(self) -> tuple[str, str]:
-        """Return stat and status; after an OSError the process is gone, and `close` is due."""
+    def read(self) -> Texts:
+        """Return the texts; after an OSError the process is gone, and `close` is due."""
         if not self._files:
-            for name in ("stat", "status"):
-                self._files.append(os.open(f"/proc/{self._pid}/{name}", os.O_RDONLY | os.O_CLOEXEC))
-        stat, status = (os.pread(fd, MAX_FILE, 0) for fd in self._files)
+            self._open("stat")
+            self._open("status")
+            with contextlib.suppress(FileNotFoundError):  # a kernel without cgroups
+                self._open("cgroup")
+        stat, status, *cgroup = (os.pread(fd, MAX_FILE, 0) for fd in self._files)
         if not stat or not status:
             raise ProcessLookupError
-        return stat.decode("latin-1"), status.decode("latin-1")
+        return stat.decode("latin-1"), status.decode("latin-1"), b"".join(cgroup)
+
+    def _open(self, name: str) -> None:
+        self._files.append(os.open(f"/proc/{self._pid}/{name}", os.O_RDONLY | os.O_CLOEXEC))
 
     def close(self) -> None:
         """Keep no file open; the next look opens them again."""
@@ -128,7 +136,7 @@ class Own:
         for row in rows:
             part.append(row)
             size += len(row.stat) + len(row.status)
-            size += 2 * (len(row.memory.cmdline) + len(row.memory.environ))
+            size += 2 * (len(row.memory.cmdline) + len(row.memory.environ) + len(row.cgroup))
             if size > PART:
                 await call.send(Rows(part))
                 part, size = [], 0
@@ -156,7 +164,7 @@ class Own:
             self._finished = self._number
             self._scanned = time.monotonic()
 
-    async def _find_changed(self, pids: Collection[int]) -> Mapping[int, tuple[str, str]]:
+    async def _find_changed(self, pids: Collection[int]) -> Mapping[int, Texts]:
         changed = {}
         for count, pid in enumerate(pids, 1):
             if count % AT_ONCE == 0:
@@ -166,8 +174,8 @@ class Own:
                 changed[pid] = texts
         return changed
 
-    def _read(self, pid: int) -> tuple[str, str] | None:
-        """Return stat and status; None if the process is gone."""
+    def _read(self, pid: int) -> Texts | None:
+        """Return the texts; None if the process is gone."""
         for _ in range(2):  # the number may be another process's now
             try:
                 if pid not in self._watched:
@@ -184,15 +192,16 @@ class Own:
             while len(self._gone) > REMEMBERED:
                 self._forgotten = max(self._forgotten, self._gone.pop(next(iter(self._gone))))
 
-    async def _make_rows(self, changed: Mapping[int, tuple[str, str]]) -> None:
+    async def _make_rows(self, changed: Mapping[int, Texts]) -> None:
         memories = await self._read_memories(changed) if changed else {}
         for pid, texts in changed.items():
+            stat, status, cgroup = texts
             watched = self._watched[pid]
             before = watched.row.memory if watched.row else Memory()
             terminal = self._locator.terminals.get(pid)
             try:
                 watched.row = Row(
-                    pid, mask_stat(texts[0], terminal), texts[1], memories.get(pid, before)
+                    pid, mask_stat(stat, terminal), status, memories.get(pid, before), cgroup
                 )
             except ProtocolError as error:
                 logger.warning("process %d: %s", pid, error)

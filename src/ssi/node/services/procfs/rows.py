@@ -61,6 +61,8 @@ class Row(Record):
     stat: str
     status: str
     memory: Memory
+    cgroup: bytes = b""
+    """pgrep reads this file of each process."""
 
     def __post_init__(self) -> None:
         """Raise ProtocolError if this is no process."""
@@ -88,6 +90,8 @@ class Row(Record):
                 return self.memory.cmdline
             case "environ":
                 return self.memory.environ
+            case "cgroup":
+                return self.cgroup
             case "comm":
                 text = split_stat(self.stat)[0].partition("(")[2][:-1] + "\n"
             case "statm":
