@@ -181,7 +181,9 @@ def spliced_to_limit():
         resource.setrlimit(resource.RLIMIT_FSIZE, (5, 5))
         with tempfile.TemporaryFile(buffering=0) as file:
             print(os.splice(child.stdout.fileno(), file.fileno(), 100), file.tell())
-        print(child.stdout.read(100))
+            print(child.stdout.read(100))
+            child.stdin.close()
+            print(os.splice(child.stdout.fileno(), file.fileno(), 100))
 
 
 globals()[sys.argv[1]]()
