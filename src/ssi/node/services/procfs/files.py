@@ -10,7 +10,7 @@ import stat
 from pathlib import Path
 from typing import Annotated
 
-from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut
+from ssi.common.errors import ProtocolError, SsiError, TimedOut
 from ssi.common.wire import CHUNK, Errno, Record
 from ssi.node.base.caller import MAX_PID, Uid
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -83,9 +83,7 @@ async def ask_file(ics: Ics, node: int, place: Place, uid: int) -> bytes:
     except (TimedOut, TimeoutError) as error:
         raise OSError(errno.ETIMEDOUT, "no answer") from error
     except SsiError as error:
-        raise OSError(
-            errno.ESRCH if isinstance(error, NodeLost) else errno.EIO, str(error)
-        ) from error
+        raise OSError(errno.EIO, str(error)) from error
     if number:
         raise OSError(number, os.strerror(number))
     return b"".join(piece.data for piece in pieces)

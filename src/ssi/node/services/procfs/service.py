@@ -19,8 +19,8 @@ from ssi.node.services.procfs.stock import StockTree
 from ssi.node.services.procfs.tree import Tree
 from ssi.node.userland.launcher import Launcher
 
-OPEN_FILES = 1 << 17
-"""Two for each process of the node."""
+OPEN_FILES = 3 << 16
+"""Three for each process of the node."""
 
 
 class Proc:
