@@ -44,7 +44,7 @@ help:
 	@echo 'make check          linters and unit tests, without a build'
 	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS) NODES=$(NODES) HOSTS=$(HOSTS)'
 	@echo 'make fuzz           the frames of porter, switch and launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
-	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench'
+	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench; ONLY=size writes bench/sizes.md'
 	@echo 'make reference      rewrite the generated pages of docs/reference'
 	@echo 'make install        to PREFIX ($(PREFIX)); make uninstall removes it again'
 	@echo 'make package        a wheel, a Debian package and the images for SSI_IMAGES, in $(DIST)'
@@ -133,7 +133,7 @@ fuzz: $(TEST_STAMP)
 
 bench: test-setup
 	bin/ssi build all
-	$(if $(filter localhost,$(or $(ONLY),localhost)),-$(VENV)/bin/python -m bench.older)
+	$(if $(filter building jobs files,$(or $(ONLY),files)),-$(VENV)/bin/python -m bench.workshop)
 	$(VENV)/bin/python -m bench.table $(ONLY)
 
 # -- installing --------------------------------------------------------------------------------

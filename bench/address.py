@@ -11,7 +11,7 @@ import argparse
 import json
 import subprocess
 
-from bench.rows import count_rounds, report
+from bench.rows import count_rounds, is_for_table, report
 from bench.setting import running
 from ssi.common.addresses import CLUSTER_ADDRESS, node_address
 from ssi.testing import wait_until
@@ -120,8 +120,9 @@ def main() -> None:
     names = {
         "the cluster address": CLUSTER_ADDRESS,
         "IPVS alone": BARE,
-        "one server": node_address(2),
     }
+    if not is_for_table():
+        names["one server"] = node_address(2)
     rates: dict[str, list[float]] = {name: [] for name in names}
     with running(3) as cluster:
         director = int(next(iter(cluster.status().values()))["init_node"])
@@ -131,15 +132,15 @@ def main() -> None:
         for _ in count_rounds(args.rounds):
             for name, address in names.items():
                 rates[name].append(ask(cluster, address, args.seconds)[0])
-        failed, pause = kill_director(cluster, director, 4 * args.seconds)
+        if not is_for_table():
+            failed, pause = kill_director(cluster, director, 4 * args.seconds)
+            print(f"the director was killed: {failed} requests failed; a pause of {pause:.1f} s")
         for server in servers:
             server.kill()
             server.communicate()
     ours = rates.pop("the cluster address")
     for name, theirs in rates.items():
-        in_table = name == "IPVS alone"
-        report("requests at the cluster address", "/s", ours, name, theirs, in_table=in_table)
-    print(f"the director was killed: {failed} requests failed, and the pause was {pause:.1f} s")
+        report("requests at the cluster address", "/s", ours, name, theirs)
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.rows import report
+from bench.rows import is_for_table, report
 from bench.workshop import Way, running_workshop, time_ways
 from ssi.common.addresses import NETWORK, PREFIX_LENGTH, node_address
 from support.clusters import Cluster
@@ -23,6 +23,8 @@ CLEAN = "make -s clean"
 CHECK = "test \"$(./lua -e 'print(6 * 7)')\" = 42"
 
 ONE_NODE = "one node"
+LEVELLED = "`make -j2` below `bash-ll`"
+NESTED = f"a recursive {LEVELLED}"
 DISTCC_PORT = 3633
 DISTCCD = (
     "distccd",
@@ -43,9 +45,9 @@ def list_ways(objects: list[str]) -> dict[str, Way]:
     hosts = f"DISTCC_HOSTS='localhost/1 {node_address(2)}:{DISTCC_PORT}/1' DISTCC_FALLBACK=0"
     return {
         ONE_NODE: ("bash", "make -j1 all"),
-        "`make -j2` below `bash-ll`": ("bash-ll", "make -j2 all"),
+        LEVELLED: ("bash-ll", "make -j2 all"),
         "`make -j4` below `bash-ll`": ("bash-ll", "make -j4 all"),
-        "a recursive `make -j2` below `bash-ll`": (
+        NESTED: (
             "bash-ll",
             f"make -j2 -f ../recursive odd='{odd}' even='{even}'",
         ),
@@ -90,6 +92,8 @@ def main() -> None:
         cluster.run(2, *DISTCCD)
         copy_tools(cluster, Path(directory))
         ways, host = list_ways(objects), []
+        if is_for_table():
+            del ways[NESTED]
         took: dict[str, list[float]] = {name: [] for name in ways}
         for _ in range(rounds):
             host.append(time_host(Path(directory)))
@@ -100,6 +104,9 @@ def main() -> None:
     alone = rates.pop(ONE_NODE)
     for name, rate in rates.items():
         report(f"Lua on two nodes, {name}", "files/s", rate, ONE_NODE, alone)
+        shell, _ = ways[name]
+        if shell != "bash-ll":
+            report(f"Lua on two nodes, {LEVELLED}", "files/s", rates[LEVELLED], name, rate)
 
 
 if __name__ == "__main__":

@@ -153,8 +153,7 @@ def main() -> int:
                 if result.wrong:
                     say(f"WRONG: {game}, players on {nodes}, {result.wrong}")
                     status = 1
-            what, in_table = f"two nodes: {GAMES[game].name}", game not in {"data", "rename"}
-            report(what, "/s", rates[TWO], "on one node", rates[ONE], in_table=in_table)
+            report(f"two nodes: {GAMES[game].name}", "/s", rates[TWO], "on one node", rates[ONE])
     return status
 
 

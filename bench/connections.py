@@ -10,14 +10,14 @@ from __future__ import annotations
 import argparse
 import subprocess
 
-from bench.rows import count_rounds, median_ratio, report
+from bench.goals import PAUSE_RATIO
+from bench.rows import count_rounds, fail_goal, median_ratio, report
 from bench.setting import running
 from ssi.common.addresses import CLUSTER_ADDRESS
 from support.clusters import Cluster
 from support.talks import ADDRESSES
 
 PORT = 8000
-GOAL = 1.3
 
 # Answers each byte of a client, if there is one. At USR1, prints its longest pause.
 SERVE = """
@@ -133,11 +133,11 @@ def main() -> None:
         for client in clients.values():
             client.process.communicate()
     still = figures.pop("without a connection")
-    for index, (name, each) in enumerate(figures.items()):
+    for name, each in figures.items():
         what = f"a server moves: pause of a {name}"
-        report(what, "ms", each, "a move without a connection", still, in_table=not index)
-    if max(median_ratio(each, still) for each in figures.values()) > GOAL:
-        raise SystemExit(f"a client's pause is more than {GOAL} times the baseline")
+        report(what, "ms", each, "a move without a connection", still)
+    if max(median_ratio(each, still) for each in figures.values()) > PAUSE_RATIO:
+        fail_goal(f"a client's pause is more than {PAUSE_RATIO} times the baseline")
 
 
 if __name__ == "__main__":

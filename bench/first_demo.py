@@ -55,8 +55,8 @@ def main() -> None:
         older = args.older or time_demo(Path(directory, "older"), OLDER)
         built = time_demo(Path(directory, "built"), "HEAD")
         supplied = time_demo(Path(directory, "supplied"), "HEAD", args.images.absolute())
-    report("make demo", "s", [built], OLDER, [older], in_table=False)
-    report("make demo with SSI_IMAGES", "s", [supplied], OLDER, [older], in_table=False)
+    report("make demo", "s", [built], OLDER, [older])
+    report("make demo with SSI_IMAGES", "s", [supplied], OLDER, [older])
 
 
 if __name__ == "__main__":

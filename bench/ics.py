@@ -97,7 +97,7 @@ def show(rounds: list[dict[str, float]]) -> None:
         "asyncio": "echo in asyncio's streams",
     }.items():
         took = [each[kind] for each in rounds]
-        report(what, "µs", took, "TCP round trip", bare, in_table=kind == "ask")
+        report(what, "µs", took, "TCP round trip", bare)
 
 
 def main() -> None:

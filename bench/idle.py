@@ -18,7 +18,8 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from bench.rows import count_rounds, report
+from bench.goals import IDLE_PERCENT, MONITOR_PERCENT
+from bench.rows import count_rounds, fail_goal, is_for_table, report
 from bench.setting import place_of, running
 from ssi.host.uml.process import group_members
 from support.clusters import Cluster
@@ -26,8 +27,6 @@ from support.monitors import Display, browsing, serving_web
 from support.talks import read_line
 
 NODE_MIB = 160
-GOAL = 2.0
-NODE_GOAL = 0.3
 SETTLE_S = 2
 ALONE = "nobody watches"
 
@@ -130,7 +129,7 @@ def report_cpu(cluster: Cluster, seconds: float) -> None:
     time.sleep(seconds)  # the measured interval
     used = [read_cpu_s(pids) - then for pids, then in zip(groups, before, strict=True)]
     shares = [100 * one / seconds for one in used]
-    report("idle node, share of a core", "%", shares, "the goal", [NODE_GOAL] * len(shares))
+    report("idle node, share of a core", "%", shares, "the goal", [IDLE_PERCENT] * len(shares))
 
 
 def report_memory(cluster: Cluster) -> None:
@@ -151,7 +150,8 @@ def main() -> None:
     figures: dict[str, list[list[float]]] = {}
     with running(args.nodes, "-m", str(NODE_MIB)) as cluster:
         measure(cluster, [], [], args.seconds)  # the nodes come to rest
-        report_memory(cluster)
+        if not is_for_table():
+            report_memory(cluster)
         time.sleep(2 * args.seconds)  # CRIU's probe of the kernel ends, and the nodes rest
         report_cpu(cluster, 5 * args.seconds)
         for _ in count_rounds(args.rounds):
@@ -162,19 +162,21 @@ def main() -> None:
                 "cluster top": by_top(cluster, "exec", "-it", "2", "--", "cluster", "top"),
                 "ssi web": by_web(cluster),
             }.items():
+                if is_for_table() and name in {"ssi events", "cluster top"}:
+                    continue
                 with watching as pids:
                     figures.setdefault(name, []).append(measure(cluster, *pids, args.seconds))
     alone, costly = [each[0] for each in figures.pop(ALONE)], []
     for name, rounds in figures.items():
         total = [each[0] for each in rounds]
         what = f"{args.nodes} idle nodes under `{name}`, share of a core"
-        report(what, "%", total, ALONE, alone, in_table=name in {"ssi top", "ssi web"})
-        if statistics.median(a - b for a, b in zip(total, alone, strict=True)) > GOAL:
+        report(what, "%", total, ALONE, alone)
+        if statistics.median(a - b for a, b in zip(total, alone, strict=True)) > MONITOR_PERCENT:
             costly.append(name)
     browser = [each[1] for each in figures["ssi web"]]
-    report("Chromium with the page, share of a core", "%", browser, ALONE, alone, in_table=False)
+    report("Chromium with the page, share of a core", "%", browser, ALONE, alone)
     if costly:
-        raise SystemExit(f"{', '.join(costly)}: watching costs more than {GOAL:g} % of a core")
+        fail_goal(f"{', '.join(costly)}: watching costs more than {MONITOR_PERCENT:g} % of a core")
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ import subprocess
 import sys
 import time
 
-from bench.rows import report
+from bench.rows import is_for_table, report
 from bench.workshop import running_workshop, time_way, time_ways
 from support.clusters import Cluster
 
@@ -119,7 +119,8 @@ def main() -> None:
         for job_s, count in JOBS.items():
             show_xargs(cluster, job_s, count, rounds)
         show_pool(cluster, rounds)
-    show_host(rounds)
+    if not is_for_table():
+        show_host(rounds)
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ import random
 import statistics
 from collections.abc import Callable, Iterable, Sequence
 
-from bench.rows import report
+from bench.rows import is_for_table, report
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Job, Load
 from ssi.node.services.leveller.gossip import Gossip
@@ -26,7 +26,6 @@ PAUSE_S = choice.MOVE_S / 3
 
 SIZES = ((2, 3), (2, 5), (3, 7), (8, 20), (16, 17), (16, 40), (50, 80))
 """Nodes and jobs."""
-PLACING = "leveller and placement at exec"
 MEMORY_MIB = 1000
 STREAM_S = 1000.0
 """So long jobs come one after the other."""
@@ -200,7 +199,7 @@ def place_best(cluster: Cluster, task: Task) -> int:
 WAYS = {
     "best": (place_first, level_at_once),
     "leveller": (place_first, level),
-    PLACING: (place_best, level),
+    "leveller and placement at exec": (place_best, level),
     "round robin": (place_in_turn, stay),
 }
 
@@ -251,10 +250,11 @@ def make_stream(length_s: float, every_s: float) -> list[Task]:
 
 def show_makespans(sizes: Sequence[tuple[int, int]], work_s: float, rounds: int) -> None:
     """Report the makespans of jobs that begin at once, beside the best."""
+    ways = ["best", "leveller"] if is_for_table() else list(WAYS)
     for kind, make, times in ("equal", make_identical, 1), ("mixed", make_mixed, rounds):
         for nodes, count in sizes:
             jobs = [make(count, work_s) for _ in range(times)]
-            done = {way: [run(way, [1.0] * nodes, tasks) for tasks in jobs] for way in WAYS}
+            done = {way: [run(way, [1.0] * nodes, tasks) for tasks in jobs] for way in ways}
             bests = [makespan(one) for one in done.pop("best")]
             what = f"simulation: {count} {kind} jobs on {nodes} nodes"
             for way, clusters in done.items():
@@ -264,7 +264,6 @@ def show_makespans(sizes: Sequence[tuple[int, int]], work_s: float, rounds: int)
                     [makespan(one) for one in clusters],
                     "ideal scheduler",
                     bests,
-                    in_table=way == "leveller" and (nodes, count) == SIZES[-1],
                 )
             moves = statistics.mean(task.moves for one in done["leveller"] for task in one.done)
             print(f"{'':10}{what}: the leveller moves a job {moves:.1f} times")
@@ -281,7 +280,7 @@ def show_slowdowns(rounds: int) -> None:
     dealt = found.pop("round robin")
     for way, slowdowns in found.items():
         what = f"simulation: slowdown of arriving jobs on 6 nodes, {way}"
-        report(what, "times", slowdowns, "round robin", dealt, in_table=way == PLACING)
+        report(what, "times", slowdowns, "round robin", dealt)
 
 
 def main() -> None:
@@ -293,7 +292,8 @@ def main() -> None:
     args = parser.parse_args()
     random.seed(1)
     show_makespans(SIZES if args.all else SIZES[-1:], args.seconds, args.rounds)
-    show_slowdowns(args.rounds)
+    if not is_for_table():
+        show_slowdowns(args.rounds)
 
 
 if __name__ == "__main__":

@@ -10,8 +10,9 @@ import argparse
 import os
 import subprocess
 
+from bench.goals import LOCALHOST_RATIO
 from bench.older import COMMIT, running_older
-from bench.rows import median_ratio, report
+from bench.rows import fail_goal, is_for_table, median_ratio, report
 from bench.setting import running
 from ssi.common.addresses import node_address
 from support.clusters import Cluster
@@ -59,8 +60,8 @@ for _ in range(20):
 print(statistics.median(times))
 """
 
-FAR, NEAR = 1.5, 1.05
-"""The highest ratios, to another node and inside one node."""
+NEAR = 1.05
+"""The highest ratio inside one node."""
 
 
 Client = subprocess.Popen[bytes]
@@ -93,28 +94,39 @@ def compare(where: str, baseline: str, rounds: list[list[list[float]]], goal: fl
     return missed
 
 
-def main() -> None:
-    """Run the rounds on two clusters; fail if a ratio misses its goal."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=150)
-    args = parser.parse_args()
-    with running(len(NODES)) as cluster, running_older(len(NODES)) as older:
-        ours, theirs = ({node: prepare(one, node) for node in NODES} for one in (cluster, older))
-        # A round is short, so that both of its sides find the host at one speed.
-        rounds = range(args.rounds)
-        far = [[ask(ours[1], LOCALHOST, 2), ask(ours[1], node_address(2), 2)] for _ in rounds]
+def compare_older(ours: dict[int, Client], rounds: range) -> list[str]:
+    """Report the times inside one node beside the older version's; return the missed goals."""
+    with running_older(len(NODES)) as older:
+        theirs = {node: prepare(older, node) for node in NODES}
         near = [
             [ask(ours[node], LOCALHOST, node), ask(theirs[node], LOCALHOST, node)]
             for _ in rounds
             for node in NODES
         ]
-        missed = compare("to another node", "that node's address", far, FAR)
-        missed += compare("inside one node", f"version {COMMIT}", near, NEAR)
-        for client in (*ours.values(), *theirs.values()):
+        for client in theirs.values():
             client.communicate()
-        print(f"listen() takes {float(cluster.python(2, LISTEN)) * 1e3:.1f} ms")
+    return compare("inside one node", f"version {COMMIT}", near, NEAR)
+
+
+def main() -> None:
+    """Run the rounds on two clusters; fail if a ratio misses its goal."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=150)
+    args = parser.parse_args()
+    with running(len(NODES)) as cluster:
+        cluster.wait_for_services()
+        ours = {node: prepare(cluster, node) for node in NODES}
+        # A round is short, so that both of its sides find the host at one speed.
+        rounds = range(args.rounds)
+        far = [[ask(ours[1], LOCALHOST, 2), ask(ours[1], node_address(2), 2)] for _ in rounds]
+        missed = compare("to another node", "that node's address", far, LOCALHOST_RATIO)
+        if not is_for_table():
+            missed += compare_older(ours, rounds)
+            print(f"listen() takes {float(cluster.python(2, LISTEN)) * 1e3:.1f} ms")
+        for client in ours.values():
+            client.communicate()
     if missed:
-        raise SystemExit("; ".join(missed))
+        fail_goal("; ".join(missed))
 
 
 if __name__ == "__main__":

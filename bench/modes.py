@@ -21,7 +21,6 @@ CASES = {
     "first touch of a page": "touch_page",
     "loop in Python": "compute",
 }
-IN_TABLE = ("system call", "program, start to end")
 
 
 def let_go(cluster: Cluster) -> None:
@@ -49,7 +48,7 @@ def main() -> None:
     for mode in GUARDED, FREE:
         for what in CASES:
             ours, theirs = found[mode, what], found[DEFAULT, what]
-            report(f"{mode}: {what}", "µs", ours, DEFAULT, theirs, in_table=what in IN_TABLE)
+            report(f"{mode}: {what}", "µs", ours, DEFAULT, theirs)
 
 
 if __name__ == "__main__":

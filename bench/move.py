@@ -17,7 +17,7 @@ import re
 import statistics
 from pathlib import Path
 
-from bench.rows import report, say
+from bench.rows import is_for_table, report, say
 from bench.setting import install, running
 from ssi.node.migration.criu import criu
 from ssi.node.userland.root import USERLAND
@@ -136,10 +136,6 @@ print(time.perf_counter() - start)
 """
 
 MOVES = ("`migrate -w`", "`migrate -w` home", "`migrate`", "`migrate` home")
-IN_TABLE = {
-    0: ("`migrate`", "`migrate`, frozen"),
-    100: ("`migrate`, frozen", "`migrate -w`, frozen"),
-}
 
 Figures = dict[str, list[float]]
 
@@ -189,18 +185,18 @@ def run_round(cluster: Cluster, mib: int) -> Figures:
     bare, _ = start(cluster, mib, "bare")
     alone = measure_bare(cluster, bare)
     cluster.run(1, "kill", "-9", str(bare))
-    stream, copy = (
-        COPIED_MIB * 2**20 / float(cluster.python(1, SEND, str(COPIED_MIB), word)) for word in "-+"
-    )
-    return {
+    figures = {
         **{name: [took] for name, (took, _) in moves.items()},
         **{f"{name}, frozen": [frozen] for name, (_, frozen) in moves.items()},
         "bare": [alone],
         "sent": [sent],
         "rate": [rate],
-        "stream": [stream],
-        "copy": [copy],
     }
+    if mib >= COPIED_MIB:
+        for name, word in ("stream", "-"), ("copy", "+"):
+            seconds = float(cluster.python(1, SEND, str(COPIED_MIB), word))
+            figures[name] = [COPIED_MIB * 2**20 / seconds]
+    return figures
 
 
 def measure_frozen(cluster: Cluster, nice: int) -> float:
@@ -231,14 +227,7 @@ def show(mib: int, figures: Figures) -> None:
     """Report one size."""
     size = NAMES.get(mib, f"{mib} MB")
     for name in (f"{way}{what}" for way in MOVES for what in ("", ", frozen")):
-        report(
-            f"process of {size}: {name}",
-            "ms",
-            figures[name],
-            "CRIU alone",
-            figures["bare"],
-            in_table=name in IN_TABLE.get(mib, ()),
-        )
+        report(f"process of {size}: {name}", "ms", figures[name], "CRIU alone", figures["bare"])
     if mib < COPIED_MIB:
         return
     for ours, what in ("sent", "pages"), ("rate", "pages, from the dump's start"):
@@ -249,7 +238,6 @@ def show(mib: int, figures: Figures) -> None:
                 figures[ours],
                 baseline,
                 figures[theirs],
-                in_table=(ours, theirs) == ("sent", "copy"),
             )
 
 
@@ -259,7 +247,9 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--huge", action="store_true", help="also 1 GB: nodes of 3 GB")
     args = parser.parse_args()
-    sizes = (*SIZES, 1024) if args.huge else SIZES
+    sizes: tuple[int, ...] = (*SIZES, 1024) if args.huge else SIZES
+    if is_for_table():
+        sizes = (0, COPIED_MIB)
     found: dict[int, Figures] = {mib: {} for mib in sizes}
     with running(2, "-m", "3072" if args.huge else "768") as cluster:
         install(cluster, Path(__file__).with_suffix(".c"), PROGRAM)
@@ -276,7 +266,8 @@ def main() -> None:
         receiver.kill()
         for mib in sizes:
             show(mib, found[mib])
-        compare_busy(cluster, args.rounds)
+        if not is_for_table():
+            compare_busy(cluster, args.rounds)
 
 
 if __name__ == "__main__":

@@ -20,7 +20,8 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.rows import count_rounds, median_ratio, report
+from bench.goals import SWITCH_RATIO
+from bench.rows import count_rounds, fail_goal, median_ratio, report
 from ssi.common import addresses
 from ssi.host.build import cpio, native
 from ssi.host.build.artifacts import find_artifacts
@@ -28,7 +29,6 @@ from ssi.host.net.switch import Switch
 from ssi.host.uml.cmdline import KernelSpec, kernel_argv
 
 NODE_DEADLINE_S = 60
-TARGET = 0.8
 
 
 class Figures(NamedTuple):
@@ -196,13 +196,13 @@ def show(rounds: list[dict[str, Figures]]) -> bool:
     """Report the switch beside each bridge; return whether the target is met against all."""
     sides = {side: list(zip(*(one[side] for one in rounds), strict=True)) for side in rounds[0]}
     rates, trips = sides.pop("switch")
-    for index, (side, (their_rates, their_trips)) in enumerate(sides.items()):
+    for side, (their_rates, their_trips) in sides.items():
         report("switch, TCP stream", "MB/s", rates, side, their_rates)
-        report("switch, TCP round trip", "µs", trips, side, their_trips, in_table=not index)
+        report("switch, TCP round trip", "µs", trips, side, their_trips)
     if not sides:
         report("switch, TCP stream", "MB/s", rates, "itself, for lack of a bridge", rates)
         report("switch, TCP round trip", "µs", trips, "itself, for lack of a bridge", trips)
-    return all(median_ratio(rates, theirs) >= TARGET for theirs, _ in sides.values())
+    return all(median_ratio(rates, theirs) >= SWITCH_RATIO for theirs, _ in sides.values())
 
 
 async def run_rounds(bench: Bench, rounds: int, prefix: Sequence[str] | None) -> bool:
@@ -231,7 +231,7 @@ def main() -> None:
         directory = Path(text)
         bench = Bench(kernel.resolve(), make_initrd(directory), directory, args.seconds)
         if not asyncio.run(run_rounds(bench, args.rounds, prefix)):
-            raise SystemExit(f"the switch has less than {TARGET} of a bridge's throughput")
+            fail_goal(f"the switch has less than {SWITCH_RATIO} of a bridge's throughput")
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ import argparse
 from pathlib import Path
 from typing import NamedTuple
 
+from bench import goals
 from bench.rows import count_rounds, report
 from bench.setting import running
 from support.clusters import Cluster
@@ -42,31 +43,30 @@ class Case(NamedTuple):
     ours: Probe
     baseline: str
     theirs: Probe
-    in_table: bool = False
+
+    @property
+    def in_table(self) -> bool:
+        """Whether figures.md has this row."""
+        return any(goal.matches(self.what, self.baseline) for goal in goals.OPERATIONS)
 
 
-def inside(what: str, words: str, unit: str = "µs", *, in_table: bool = False) -> Case:
+def inside(what: str, words: str, unit: str = "µs") -> Case:
     """Return a case that compares the session with the ramdisk."""
     theirs = Probe(words, outside=True)
-    return Case(f"one node: {what}", unit, Probe(words), "outside the session", theirs, in_table)
+    return Case(f"one node: {what}", unit, Probe(words), "outside the session", theirs)
 
 
 def between(
-    what: str,
-    words: str,
-    unit: str = "µs",
-    beside: tuple[str, Probe] | None = None,
-    *,
-    in_table: bool = False,
+    what: str, words: str, unit: str = "µs", beside: tuple[str, Probe] | None = None
 ) -> Case:
     """Return a case whose partner is on node 2."""
     beside = beside or (TCP_STREAM if unit == "MB/s" else TCP_TRIP)
-    return Case(f"two nodes: {what}", unit, Probe(words, 2), *beside, in_table)
+    return Case(f"two nodes: {what}", unit, Probe(words, 2), *beside)
 
 
-def with_home(what: str, words: str, unit: str = "µs", *, in_table: bool = False) -> Case:
+def with_home(what: str, words: str, unit: str = "µs") -> Case:
     """Return a case that compares two nodes with one."""
-    return between(what, words, unit, ("on one node", Probe(words)), in_table=in_table)
+    return between(what, words, unit, ("on one node", Probe(words)))
 
 
 TCP_TRIP = "TCP round trip", Probe("round_trip tcp", 2)
@@ -78,20 +78,20 @@ SSH_TRUE = "`ssh node2 true`", Probe(f"run {SSH} true")
 UNWATCHED = "nobody watches", Probe("write_files")
 
 CASES = (
-    inside("getpid", "getpid", in_table=True),
+    inside("getpid", "getpid"),
     inside("read of 64 bytes", "read_file"),
     inside("open and close", "open_close /dev/null"),
     inside("fork, exit and wait of Python", "fork"),
     inside("kill of oneself", "kill_self"),
     inside("pipe, round trip", "round_trip pipe"),
-    inside("pipe, stream", "send pipe", "MB/s", in_table=True),
+    inside("pipe, stream", "send pipe", "MB/s"),
     inside("FIFO, round trip", "round_trip fifo"),
     inside("FIFO, stream", "send fifo", "MB/s"),
-    inside("FIFO, open and close", "open_close there", in_table=True),
+    inside("FIFO, open and close", "open_close there"),
     inside("Unix socket, connect", "connect_close unix"),
     inside("Unix socket, round trip", "round_trip unix"),
     inside("Unix socket, stream", "send unix", "MB/s"),
-    inside("semop", "ipc_call sem", in_table=True),
+    inside("semop", "ipc_call sem"),
     inside("semop with SEM_UNDO", "ipc_call undo"),
     inside("semctl GETVAL", "ipc_call getval"),
     inside("msgsnd or msgrcv", "ipc_call msg"),
@@ -100,7 +100,7 @@ CASES = (
     inside("System V semaphores, round trip", "ipc_turn sem"),
     inside("System V queues, round trip", "ipc_turn msg"),
     inside("private queue, created and removed", "make_queue 0"),
-    inside("queue with a key, created and removed", "make_queue 77", in_table=True),
+    inside("queue with a key, created and removed", "make_queue 77"),
     inside("mq_open and mq_unlink", "make_posix_queue"),
     inside("POSIX semaphores, round trip", "semaphore turn"),
     inside("sem_post without a waiter", "semaphore post"),
@@ -117,37 +117,35 @@ CASES = (
         Probe("write_files watched"),
         *UNWATCHED,
     ),
-    between("`onnode 2 true`", "run onnode 2 true", "ms", TRUE, in_table=True),
-    between("`onnode 2 true`", "run onnode 2 true", "ms", SSH_TRUE, in_table=True),
-    between("kill", "kill", in_table=True),
-    between("pipe to `onnode`, stream", "send pipe", "MB/s", in_table=True),
+    between("`onnode 2 true`", "run onnode 2 true", "ms", TRUE),
+    between("`onnode 2 true`", "run onnode 2 true", "ms", SSH_TRUE),
+    between("kill", "kill"),
+    between("pipe to `onnode`, stream", "send pipe", "MB/s"),
     between("pipe from `onnode`, stream", "receive pipe", "MB/s"),
-    between("FIFO, write", "call_fifo write", in_table=True),
+    between("FIFO, write", "call_fifo write"),
     between("FIFO, read", "call_fifo read"),
     between("FIFO, ioctl", "call_fifo ioctl"),
     between("FIFO, round trip", "round_trip fifo"),
     between("FIFO, stream", "send fifo", "MB/s"),
     between("FIFO, stream of 4 KiB pieces", "send fifo 4096", "MB/s", TCP_PAGES),
     between("device, read", "read_device"),
-    between("Unix socket, connect", "connect_close unix", "ms", TCP_CONNECT, in_table=True),
-    between("Unix socket, round trip", "round_trip unix", in_table=True),
-    between("Unix socket, stream", "send unix", "MB/s", in_table=True),
-    between("semop", "ipc_call sem", in_table=True),
+    between("Unix socket, connect", "connect_close unix", "ms", TCP_CONNECT),
+    between("Unix socket, round trip", "round_trip unix"),
+    between("Unix socket, stream", "send unix", "MB/s"),
+    between("semop", "ipc_call sem"),
     between("semop with SEM_UNDO", "ipc_call undo"),
     between("semctl GETVAL", "ipc_call getval"),
     between("msgsnd or msgrcv", "ipc_call msg"),
     between("mq_send or mq_receive", "ipc_call mq"),
     between("System V queues, round trip", "ipc_turn msg"),
-    between("POSIX semaphores, round trip", "semaphore turn", "ms", in_table=True),
+    between("POSIX semaphores, round trip", "semaphore turn", "ms"),
     between("polled word of a segment, round trip", "word_turn", "ms"),
-    with_home("terminal after a move, write", "left_behind terminal write", in_table=True),
+    with_home("terminal after a move, write", "left_behind terminal write"),
     with_home("terminal after a move, read", "left_behind terminal read"),
     with_home("pipe after a move, write", "left_behind pipe write"),
     with_home("pipe after a move, read", "left_behind pipe read"),
-    with_home("inotify, from a new file to its notice", "notice", "ms", in_table=True),
-    between(
-        "file written in a watched directory", "write_files watched", "µs", UNWATCHED, in_table=True
-    ),
+    with_home("inotify, from a new file to its notice", "notice", "ms"),
+    between("file written in a watched directory", "write_files watched", "µs", UNWATCHED),
 )
 
 
@@ -186,13 +184,14 @@ def main() -> None:
     }
     with running(2, "-m", "256") as cluster:
         install_probes(cluster)
-        cluster.run(2, "sh", "-ec", SET_UP_SSH)
+        if SSH_TRUE[1] in found:
+            cluster.run(2, "sh", "-ec", SET_UP_SSH)
         for number in count_rounds(args.rounds):
             # The first probe after a pause is slower, so the order alternates.
             for probe in reversed(found) if number % 2 else found:
                 found[probe].append(measure(cluster, probe))
-    for what, unit, ours, baseline, theirs, in_table in cases:
-        report(what, unit, found[ours], baseline, found[theirs], in_table=in_table)
+    for what, unit, ours, baseline, theirs in cases:
+        report(what, unit, found[ours], baseline, found[theirs])
 
 
 if __name__ == "__main__":

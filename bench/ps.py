@@ -8,10 +8,11 @@ local figure ps sees the kernel's own /proc, in a mount namespace of its own.
 from __future__ import annotations
 
 import argparse
+import collections
 import contextlib
 from collections.abc import Iterator, Sequence
 
-from bench.rows import count_rounds, report, say
+from bench.rows import count_rounds, is_for_table, report, say
 from bench.setting import running
 from support.clusters import Cluster
 
@@ -71,7 +72,7 @@ def main() -> None:
     parser.add_argument("--times", type=int, default=5, help="calls in a round")
     parser.add_argument("--processes", type=int, default=90)
     args = parser.parse_args()
-    figures: dict[str, list[Sequence[float]]] = {"cluster": [], "through": [], "own": []}
+    figures: dict[str, list[Sequence[float]]] = collections.defaultdict(list)
     with running(3) as cluster:
         for _ in count_rounds(args.rounds):
             with contextlib.ExitStack() as stack:
@@ -83,17 +84,15 @@ def main() -> None:
             more = round(figures["cluster"][-1][2] - alone) + args.processes // 3
             with crowd(cluster, 1, more):
                 figures["own"].append(measure(cluster, args.times, own=True))
-                figures["through"].append(measure(cluster, args.times, own=False))
+                if not is_for_table():
+                    figures["through"].append(measure(cluster, args.times, own=False))
     for key, where in ("cluster", "three nodes"), ("through", "one node"):
+        if key not in figures:
+            continue
         for index, which in enumerate(("", ", first call")):
             ours, theirs = ([each[index] for each in figures[one]] for one in (key, "own"))
             report(
-                f"`ps -ef` on {where}{which}",
-                "ms",
-                ours,
-                "one node, the kernel's /proc",
-                theirs,
-                in_table=key == "cluster" and not index,
+                f"`ps -ef` on {where}{which}", "ms", ours, "one node, the kernel's /proc", theirs
             )
     say(f"processes: {', '.join(f'{key} {each[-1][2]:.0f}' for key, each in figures.items())}")
 

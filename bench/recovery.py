@@ -119,8 +119,7 @@ class Case(NamedTuple):
     choose: Callable[[int, int], int]
     """Returns the victim from the round's number and the init node."""
     crash: Callable[[Cluster, int], dict[str, float]]
-    """Returns the seconds until each event; the table has the first event."""
-    in_table: bool = True
+    """Returns the seconds until each event."""
 
 
 INIT = f"echo be:3:respawn:{PROGRAM} >>/etc/inittab.ssi; telinit q"
@@ -139,7 +138,6 @@ CASES = {
         KEEPALIVE,
         lambda _, init: init,
         crash_keepalive,
-        in_table=False,
     ),
 }
 
@@ -156,14 +154,13 @@ def measure(cluster: Cluster, case: Case, rounds: int) -> None:
         cluster.boot(victim)
         boots.append(time.monotonic() - began)
         wait_until(lambda: cluster.sees_all(*NODES), "all see each other")
-    for index, event in enumerate(found[0]):
+    for event in found[0]:
         report(
             f"crash of {case.what}, until {event}",
             "s",
             [one[event] for one in found],
             "`ssi add` of that node",
             boots,
-            in_table=case.in_table and not index,
         )
 
 
@@ -172,8 +169,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--token", metavar="MS", help="as for `ssi start`")
-    usual = [name for name, case in CASES.items() if case.in_table]
-    parser.add_argument("--cases", nargs="+", choices=CASES, default=usual)
+    parser.add_argument(
+        "--cases", nargs="+", choices=CASES, default=["writes", "init", "keepalive"]
+    )
     args = parser.parse_args()
     for name in args.cases:
         with running(len(NODES), *(("--token", args.token) if args.token else ())) as cluster:

@@ -39,14 +39,19 @@ def median_ratio(above: Sequence[float], below: Sequence[float]) -> float:
     return statistics.median(a / b for a, b in zip(above, below, strict=True))
 
 
+def is_for_table() -> bool:
+    """Return whether `make bench` runs this bench, which then skips what the table omits."""
+    return VARIABLE in os.environ
+
+
+def fail_goal(text: str) -> None:
+    """End a single bench with status 1 for a missed goal; a table marks the row instead."""
+    if not is_for_table():
+        raise SystemExit(text)
+
+
 def report(
-    what: str,
-    unit: str,
-    ours: Sequence[float],
-    baseline: str,
-    theirs: Sequence[float],
-    *,
-    in_table: bool = True,
+    what: str, unit: str, ours: Sequence[float], baseline: str, theirs: Sequence[float]
 ) -> None:
     """Print a row from the figures of the rounds, and hand the row over to `make bench`."""
     scale = SCALES.get(unit, 1)
@@ -58,7 +63,7 @@ def report(
         f"({least} to {most}); {baseline}: {format_figure(other)}",
         flush=True,
     )
-    if in_table and VARIABLE in os.environ:
+    if is_for_table():
         with Path(os.environ[VARIABLE]).open("a") as file:
             print(json.dumps(row), file=file)
 

@@ -22,7 +22,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.rows import count_rounds, report, say
+from bench.rows import count_rounds, is_for_table, report, say
 from bench.setting import NO_WINDOWS, find_images, place_of, running
 from ssi.common import wire
 from ssi.host.build.cpio import make_file, write_archive
@@ -197,14 +197,14 @@ def main() -> None:
     with running(1) as cluster, tempfile.TemporaryDirectory(dir=place_of(cluster).state) as text:
         directory = Path(text)
         cluster.ssi("stop", str(cluster.number))
-        copy_s = time_copy(images, directory)
+        if not is_for_table():
+            say(f"a first start also copies the root: {time_copy(images, directory):.2f} s")
         ramdisk = make_ramdisk(images, directory)
         for _ in count_rounds(args.rounds):
             bare.append(start_bare(images, ramdisk, directory))
             for count, starts in clusters.items():
                 starts.append(start_cluster(cluster, count))
     show(bare, clusters)
-    say(f"a first start also copies the root: {copy_s:.2f} s")
 
 
 if __name__ == "__main__":

@@ -52,7 +52,7 @@ def main() -> None:
         if len(cluster.status()) != 2:
             raise SystemExit("a node was lost")
     baseline = "a pipe inside the node"
-    report("stream into `ssi exec`", "MB/s", into, baseline, inside, in_table=False)
+    report("stream into `ssi exec`", "MB/s", into, baseline, inside)
     report("stream out of `ssi exec`", "MB/s", out, baseline, inside)
 
 

@@ -1,172 +1,124 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Runs the benches one after the other, and writes their rows to bench/figures.md.
+"""Runs the benches of a table one after the other, and writes the table's page.
 
-Each bench's last result stays in build/bench. A run of some benches replaces only their results,
-and the page names each run that has a part in the table.
+A page never mixes commits or machines: build/bench keeps their results apart, and a page is written
+only when each of its benches has a result of the present ones.
 """
 
 from __future__ import annotations
 
 import argparse
+import hashlib
 import json
 import os
 import platform
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
 
-from bench.rows import VARIABLE, Row, format_figure, say
+from bench.goals import FIGURES, SIZES, Bench, Table
+from bench.page import Result, render_page
+from bench.rows import VARIABLE, Row, say
 from ssi.host.paths import TOP
 
-BENCHES = (
-    "start",
-    "recovery",
-    "idle",
-    "modes",
-    "network",
-    "ics",
-    "streams",
-    "coherence",
-    "operations",
-    "ps",
-    "move",
-    "connections",
-    "address",
-    "localhost",
-    "levelling",
-    "building",
-    "jobs",
-    "files",
-    "size",
-    "protocols",
-    "testbed",
-    "roots",
-)
-RESULTS = TOP / "build/bench"
-PAGE = TOP / "bench/figures.md"
-TIMEOUT_S = 2400
 
-HEAD = """\
-# Figures
-
-`make bench` writes this page; [README.md](README.md) has the method.
-The ratio is ours divided by the baseline: less is better for a time or a cost,
-and more for a rate.
-"""
-COLUMNS = "| measured | ours | baseline | its value | ratio | bench |\n|---|--:|---|--:|--:|---|"
+def _digest(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()[:8]
 
 
-class Result(NamedTuple):
-    """One run of one bench."""
+def describe_subject(top: Path) -> str:
+    """Return the commit and the machine. An edited page of text is no change of the commit."""
 
-    run: str
-    """Date, commit, machine and load."""
-    seconds: float
-    failure: str
-    rows: list[Row]
+    def git(*words: str) -> bytes:
+        return subprocess.run(["git", *words], cwd=top, capture_output=True, check=False).stdout
 
-
-def describe_run() -> str:
-    """Return the date, the commit, the machine, and its load before the benches."""
-
-    def git(*words: str) -> str:
-        argv = ["git", *words]
-        return subprocess.run(argv, cwd=TOP, capture_output=True, text=True, check=False).stdout
-
-    commit = git("rev-parse", "--short", "HEAD").strip() or "unknown"
-    if git("status", "--porcelain", "--untracked-files=no", "--", ".", f":!{PAGE}"):
-        commit += " with changes"
+    commit = git("rev-parse", "--short=8", "HEAD").decode().strip() or "unknown"
+    if changes := git("diff", "HEAD", "--", ".", ":!*.md"):
+        commit += f" with changes ({_digest(changes)})"
     cpus = Path("/proc/cpuinfo").read_text()
     model = re.findall(r"^model name\s*: (.*)", cpus, re.MULTILINE)[0]
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     machine = "virtual machine" if " hypervisor" in cpus else "machine"
     return (
-        f"{time.strftime('%Y-%m-%d %H:%M UTC', time.gmtime())}, commit {commit}, on a "
-        f"{machine} with {len(os.sched_getaffinity(0))} cores "
-        f"({model}), {memory:.0f} GiB and {platform.freedesktop_os_release()['PRETTY_NAME']}; "
-        f"load {os.getloadavg()[0]:.1f} at the start"
+        f"Commit {commit}, on a {machine} with {len(os.sched_getaffinity(0))} cores "
+        f"({model}), {memory:.0f} GiB and {platform.freedesktop_os_release()['PRETTY_NAME']}"
     )
 
 
-def run_bench(name: str, run: str) -> Result:
+def run_bench(top: Path, bench: Bench, began: str) -> Result:
     """Run a bench; a bench that fails keeps the rows that it has reported."""
-    began = time.monotonic()
+    start = time.monotonic()
     with tempfile.NamedTemporaryFile("r") as file:
-        argv = [sys.executable, "-m", f"bench.{name}"]
-        with subprocess.Popen(argv, cwd=TOP, env={**os.environ, VARIABLE: file.name}) as bench:
+        argv = [sys.executable, "-m", f"bench.{bench.name}", *bench.arguments.split()]
+        with subprocess.Popen(argv, cwd=top, env={**os.environ, VARIABLE: file.name}) as process:
             try:
-                failure = f"exit status {bench.returncode}" if bench.wait(TIMEOUT_S) else ""
+                status = process.wait(bench.timeout_s)
+                failure = f"exit status {status}" if status else ""
             except subprocess.TimeoutExpired:
-                bench.terminate()  # the bench removes its cluster
-                failure = f"no end within {TIMEOUT_S} s"
+                process.terminate()  # the bench removes its cluster
+                failure = f"no end within {bench.timeout_s} s"
         rows = [Row(*json.loads(line)) for line in file]
-    return Result(run, time.monotonic() - began, failure or ("" if rows else "no rows"), rows)
+    return Result(began, time.monotonic() - start, failure or ("" if rows else "no rows"), rows)
 
 
-def read_results() -> dict[str, Result]:
+def read_results(directory: Path, table: Table) -> dict[str, Result]:
     """Return the stored results, in the table's order."""
     results = {}
-    for name in BENCHES:
-        if (path := RESULTS / f"{name}.json").exists():
-            run, seconds, failure, rows = json.loads(path.read_text())
-            results[name] = Result(run, seconds, failure, [Row(*row) for row in rows])
+    for bench in table.benches:
+        if (path := directory / f"{bench.name}.json").exists():
+            began, seconds, failure, rows = json.loads(path.read_text())
+            results[bench.name] = Result(began, seconds, failure, [Row(*row) for row in rows])
     return results
 
 
-def _list(names: Iterable[str]) -> str:
-    return ", ".join(f"`{name}`" for name in names)
-
-
-def render(results: Mapping[str, Result]) -> str:
-    """Return the page: the runs, the failed and the missing benches, and the table."""
-    lines = [HEAD]
-    for run in sorted({result.run for result in results.values()}):
-        names = [name for name, result in results.items() if result.run == run]
-        minutes = sum(results[name].seconds for name in names) / 60
-        which = "All benches" if len(names) == len(BENCHES) else _list(names)
-        lines.append(f"- {which} ran in {minutes:.1f} minutes: {run}.")
-    lines += [f"- `{name}` failed: {one.failure}." for name, one in results.items() if one.failure]
-    if missing := [name for name in BENCHES if name not in results]:
-        lines.append(f"- Not run: {_list(missing)}.")
-    lines += ["", COLUMNS]
-    for name, result in results.items():
-        for row in result.rows:
-            ours, theirs = (f"{format_figure(one)} {row.unit}" for one in (row.ours, row.theirs))
-            bench = f"`{name}`, failed" if result.failure else f"`{name}`"
-            cells = row.what, ours, row.baseline, theirs, format_figure(row.ratio), bench
-            lines.append(f"| {' | '.join(cells)} |")
-    return "\n".join(lines) + "\n"
-
-
-def main(argv: Sequence[str] | None = None) -> int:
-    """Run the benches; return 1 if the table has a failed bench."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("only", nargs="*", metavar="BENCH", help="default: all, for a new table")
-    only = parser.parse_args(argv).only
-    if unknown := [name for name in only if name not in BENCHES]:
-        parser.error(f"the table has no bench {unknown[0]}; choose from {', '.join(BENCHES)}")
-    if not only:
-        shutil.rmtree(RESULTS, ignore_errors=True)
-    RESULTS.mkdir(parents=True, exist_ok=True)
-    run = describe_run()
-    for name in only or BENCHES:
-        say(f"== {name}")
-        result = run_bench(name, run)
-        say(f"== {name}: {result.failure or 'done'}, {result.seconds:.0f} s")
-        (RESULTS / f"{name}.json").write_text(json.dumps(result))
-        PAGE.write_text(render(read_results()))
-    failures = {name: result.failure for name, result in read_results().items() if result.failure}
+def run_table(top: Path, table: Table, benches: Sequence[Bench]) -> bool:
+    """Run these benches, and write the page if the table is whole; False after a failure."""
+    subject = describe_subject(top)
+    directory = top / "build/bench" / _digest(subject.encode())
+    directory.mkdir(parents=True, exist_ok=True)
+    for bench in benches:
+        (directory / f"{bench.name}.json").unlink(missing_ok=True)
+    date = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
+    began = f"{date} at a load of {os.getloadavg()[0]:.1f}"
+    for bench in benches:
+        say(f"== {bench.name}")
+        result = run_bench(top, bench, began)
+        if describe_subject(top) != subject:
+            result = result._replace(failure="the checkout has changed", rows=[])
+        say(f"== {bench.name}: {result.failure or 'done'}, {result.seconds:.0f} s")
+        (directory / f"{bench.name}.json").write_text(json.dumps(result))
+    results = read_results(directory, table)
+    failures = {name: result.failure for name, result in results.items() if result.failure}
     for name, failure in failures.items():
         say(f"{name} has failed ({failure}); `make bench ONLY={name}` repeats it")
-    say(f"the table is in {PAGE}")
-    return int(bool(failures))
+    page = top / f"bench/{table.name}.md"
+    if missing := [bench.name for bench in table.benches if bench.name not in results]:
+        say(f"{page} stays as it is: this commit lacks `make bench ONLY='{' '.join(missing)}'`")
+    else:
+        page.write_text(render_page(table, subject, results))
+        say(f"the table is in {page}")
+    return not failures
+
+
+def main(argv: Sequence[str], top: Path = TOP, tables: Sequence[Table] = (FIGURES, SIZES)) -> int:
+    """Run the benches; return 1 if one has failed. A missed goal is no failure."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("only", nargs="*", metavar="BENCH", help="default: all of figures.md")
+    only = parser.parse_args(argv).only or [bench.name for bench in tables[0].benches]
+    known = [bench.name for table in tables for bench in table.benches]
+    if unknown := [name for name in only if name not in known]:
+        parser.error(f"the tables have no bench {unknown[0]}; choose from {', '.join(known)}")
+    status = 0
+    for table in tables:
+        benches = [bench for bench in table.benches if bench.name in only]
+        if benches and not run_table(top, table, benches):
+            status = 1
+    return status
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

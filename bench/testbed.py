@@ -13,7 +13,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench.rows import count_rounds, report
+from bench.rows import count_rounds, is_for_table, report
 from bench.setting import running
 from bench.workshop import running_workshop, time_way
 from ssi.host.paths import TOP
@@ -72,11 +72,14 @@ def measure_starts(project: Path, rounds: int) -> None:
         began = time.monotonic()
         with running(3) as cluster:
             starts.append(time.monotonic() - began)
+            if is_for_table():
+                continue
             cluster.wait_for_services()
             pauses.append(time_pause(cluster))
             copies.append(time_cp(cluster))
     report("from `pytest` to the first command on 3 nodes", "s", tests, "`ssi start 3`", starts)
-    report("a snapshot's pause, 3 nodes", "s", pauses, "`cp` of the root", copies)
+    if pauses:
+        report("a snapshot's pause, 3 nodes", "s", pauses, "`cp` of the root", copies)
 
 
 def measure_builds(volume: Path, rounds: int) -> None:

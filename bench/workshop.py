@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Two nodes with Debian's compiler and sources, for the benches of real programs.
 
-The first run installs the packages, and keeps the root in build/ for later runs.
+The first run installs the packages, and keeps the root in build/ for later runs. Run this module
+to do only that.
 """
 
 from __future__ import annotations
@@ -89,3 +90,7 @@ def time_ways(
             took[name].append(time_way(cluster, directory, ways[name]))
             time_way(cluster, directory, ("bash", after))
     return took
+
+
+if __name__ == "__main__" and not ROOT.exists():
+    _make_root()

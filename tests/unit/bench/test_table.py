@@ -5,71 +5,134 @@ from __future__ import annotations
 
 import importlib
 import shutil
+import subprocess
 
 import pytest
 
 from ssi.host.paths import TOP
 
-REPORT = "from bench.rows import report\nreport('a call', 'ms', [1, 4, 9], 'TCP', [2, 1, 3])\n"
+REPORT = "from bench import rows\nrows.report('a call', 'ms', [1, 4, 9], 'TCP', [2, 1, 3])\n"
 ROW = "| a call | 4000 ms | TCP | 2000 ms | 3 |"
 
 
-@pytest.fixture
-def table(tmp_path, monkeypatch):
-    """The driver in a checkout with the benches `one` and `two`."""
+class Checkout:
+    """A repository whose figures have the benches `one` and `two`, and whose sizes have `size`."""
+
+    def __init__(self, top):
+        self.top = top
+        self.page = top / "bench/figures.md"
+        (top / "bench").mkdir()
+        self.page.write_text("old")
+        for name in "__init__.py", "rows.py":
+            shutil.copy(TOP / "bench" / name, top / "bench")
+        for name in "one", "two", "size":
+            self.write(name, REPORT)
+        self.git("init")
+        self.git("add", ".")
+        self.git("commit", "-m", "first")
+
+    def git(self, *words):
+        argv = ["git", "-c", "user.name=A", "-c", "user.email=a@example.org", *words]
+        subprocess.run(argv, cwd=self.top, check=True, capture_output=True)
+
+    def write(self, name, script):
+        (self.top / f"bench/{name}.py").write_text(script)
+
+    def run(self, *only, limit=None, timeout_s=60):
+        goals = importlib.import_module("bench.goals")
+        goal = goals.Goal("a call", "TCP", **(limit or {"most": 3}))
+        benches = [goals.Bench(name, [goal], "-x 1", timeout_s) for name in ("one", "two", "size")]
+        tables = [goals.Table("figures", "", benches[:2]), goals.Table("sizes", "", benches[2:])]
+        return importlib.import_module("bench.table").main(only, self.top, tables)
+
+
+@pytest.fixture(autouse=True)
+def _find_benches(monkeypatch):
     monkeypatch.syspath_prepend(TOP)
-    table = importlib.import_module("bench.table")
-    (tmp_path / "bench").mkdir()
-    for name in "__init__.py", "rows.py":
-        shutil.copy(TOP / "bench" / name, tmp_path / "bench")
-    for name in "one", "two":
-        (tmp_path / f"bench/{name}.py").write_text(REPORT)
-    monkeypatch.setattr(table, "BENCHES", ("one", "two"))
-    monkeypatch.setattr(table, "TOP", tmp_path)
-    monkeypatch.setattr(table, "RESULTS", tmp_path / "results")
-    monkeypatch.setattr(table, "PAGE", tmp_path / "figures.md")
-    return table
 
 
-def test_one_run_gives_one_table(table):
-    with (table.TOP / "bench/one.py").open("a") as file:
-        file.write("report('a detail', 's', [1], 'TCP', [1], in_table=False)\n")
-    assert table.main([]) == 0
-    page = table.PAGE.read_text()
-    assert "- All benches ran in" in page
-    assert page.endswith(f"--|\n{ROW} `one` |\n{ROW} `two` |\n")
+@pytest.fixture
+def checkout(tmp_path):
+    return Checkout(tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("script", "failure"),
-    [("raise SystemExit('a write is lost')", "exit status 1"), ("", "no rows")],
+    ("limit", "cells"),
+    [
+        ({"most": 3}, "≤ 3 | met"),
+        ({"most": 2.9}, "≤ 2.9 | **missed**"),
+        ({"least": 3}, "≥ 3 | met"),
+        ({"least": 3.1}, "≥ 3.1 | **missed**"),
+        ({"most": 3000, "of": "ours"}, "ours ≤ 3000 ms | **missed**"),
+        ({"most": 3000, "of": "difference"}, "difference ≤ 3000 ms | met"),
+        ({"most": 1000, "of": "difference"}, "difference ≤ 1000 ms | **missed**"),
+        ({"most": None}, " | "),
+    ],
 )
-def test_failed_bench_spares_the_others_and_is_repeated_alone(table, monkeypatch, script, failure):
-    (table.TOP / "bench/one.py").write_text(script)
-    assert table.main([]) == 1
-    assert f"- `one` failed: {failure}." in table.PAGE.read_text()
-    assert table.main(["two"]) == 1
-    (table.TOP / "bench/one.py").write_text(REPORT)
-    monkeypatch.setattr(table, "describe_run", lambda: "another day")
-    assert table.main(["one"]) == 0
-    page = table.PAGE.read_text()
-    assert "- `one` ran in 0.0 minutes: another day." in page
-    assert "- `two` ran in" in page
-    assert "failed" not in page
-    assert page.count(ROW) == 2
+def test_table_has_the_rows_of_its_goals_and_marks_a_miss(checkout, limit, cells):
+    checkout.write("one", REPORT.replace("TCP", "UDP") + REPORT + "rows.fail_goal('slow')")
+    checkout.write("two", REPORT + "import sys\nassert sys.argv[1:] == ['-x', '1']")
+    assert checkout.run(limit=limit) == 0
+    rows = f"--|\n{ROW} {cells} | `one` |\n{ROW} {cells} | `two` |\n"
+    assert checkout.page.read_text().endswith(rows)
 
 
-def test_hanging_bench_is_ended_and_its_rows_are_marked(table, monkeypatch):
-    (table.TOP / "bench/one.py").write_text(f"{REPORT}import signal\nsignal.pause()\n")
-    monkeypatch.setattr(table, "TIMEOUT_S", 5)
-    assert table.main(["one"]) == 1
-    page = table.PAGE.read_text()
-    assert "- `one` failed: no end within 5 s.\n- Not run: `two`." in page
-    assert f"{ROW} `one`, failed |" in page
+@pytest.mark.parametrize(("status", "failure"), [(1, "exit status 1"), (0, "no rows")])
+def test_failed_bench_spares_the_others_and_is_repeated_alone(checkout, status, failure):
+    checkout.write("one", f"import os\nif not os.path.exists('luck'): exit({status})\n{REPORT}")
+    assert checkout.run() == 1
+    page = checkout.page.read_text()
+    assert f"- `one` failed: {failure}." in page
+    assert f"**not measured** | `one` |\n{ROW} ≤ 3 | met | `two` |" in page
+    assert checkout.run("two") == 1
+    (checkout.top / "luck").touch()
+    assert checkout.run("one") == 0
+    assert checkout.page.read_text().count(f"{ROW} ≤ 3 | met") == 2
 
 
-def test_unknown_bench_is_refused(table, capsys):
+@pytest.mark.parametrize("commits", [False, True])
+def test_partial_run_of_other_code_leaves_the_page(checkout, commits):
+    checkout.write("one", f"{REPORT}# changed")
+    checkout.run()
+    before = checkout.page.read_text()
+    checkout.write("one", REPORT.replace("4", "5"))
+    if commits:
+        checkout.git("commit", "-am", "second")
+    assert checkout.run("one") == 0
+    assert checkout.page.read_text() == before
+    assert checkout.run("two") == 0
+    assert "5000 ms" in checkout.page.read_text()
+
+
+def test_change_during_the_run_costs_the_later_rows(checkout):
+    checkout.write("two", f"{REPORT}open('bench/one.py', 'w').close()")
+    assert checkout.run() == 1
+    assert "- `two` failed: the checkout has changed." in checkout.page.read_text()
+    assert checkout.page.read_text().count(ROW) == 1
+
+
+def test_sizes_have_their_own_page(checkout):
+    assert checkout.run("size") == 0
+    assert checkout.page.read_text() == "old"
+    assert ROW in checkout.page.with_name("sizes.md").read_text()
+
+
+def test_hanging_bench_is_ended_and_its_rows_are_marked(checkout):
+    checkout.write("one", f"{REPORT}import signal\nsignal.pause()\n")
+    assert checkout.run(timeout_s=5) == 1
+    page = checkout.page.read_text()
+    assert "- `one` failed: no end within 5 s." in page
+    assert f"{ROW} ≤ 3 | **failed** | `one` |" in page
+
+
+def test_unknown_bench_is_refused(checkout, capsys):
     with pytest.raises(SystemExit, match="2"):
-        table.main(["three"])
-    assert "no bench three; choose from one, two" in capsys.readouterr().err
-    assert not table.PAGE.exists()
+        checkout.run("three")
+    assert "no bench three; choose from one, two, size" in capsys.readouterr().err
+    assert checkout.page.read_text() == "old"
+
+
+def test_each_figure_has_a_goal_and_a_bench_that_imports():
+    for bench in importlib.import_module("bench.goals").FIGURES.benches:
+        assert importlib.import_module(f"bench.{bench.name}").main
+        assert all(goal.render("") for goal in bench.goals)

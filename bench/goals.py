@@ -1,0 +1,189 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The rows of both tables, each with its goal, and the benches that measure them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal, NamedTuple
+
+from bench.rows import Row
+
+IDLE_PERCENT = 0.3
+MONITOR_PERCENT = 2.0
+SWITCH_RATIO = 0.8
+PAUSE_RATIO = 1.3
+LOCALHOST_RATIO = 1.5
+
+
+class Goal(NamedTuple):
+    """A row of a table, and at most one limit for a figure of that row."""
+
+    what: str
+    baseline: str = ""
+    """Needed only if the bench reports `what` beside several baselines."""
+    most: float | None = None
+    least: float | None = None
+    of: Literal["ratio", "ours", "difference"] = "ratio"
+
+    def matches(self, what: str, baseline: str) -> bool:
+        """Return whether this is the goal of that row."""
+        return what == self.what and self.baseline in {"", baseline}
+
+    def is_missed(self, row: Row) -> bool:
+        """Return whether the row's figure, before any rounding, is beyond the limit."""
+        figures = {"ratio": row.ratio, "ours": row.ours, "difference": row.ours - row.theirs}
+        if self.most is not None:
+            return figures[self.of] > self.most
+        return self.least is not None and figures[self.of] < self.least
+
+    def render(self, unit: str) -> str:
+        """Return the goal as the table shows it."""
+        if self.most is None and self.least is None:
+            return ""
+        limit = f"≤ {self.most:g}" if self.least is None else f"≥ {self.least:g}"
+        return limit if self.of == "ratio" else f"{self.of} {limit} {unit}".rstrip()
+
+
+class Bench(NamedTuple):
+    """A module of this package, its rows in a table, and its arguments for that table."""
+
+    name: str
+    goals: list[Goal]
+    arguments: str = ""
+    timeout_s: int = 600
+
+
+class Table(NamedTuple):
+    """A page of this directory."""
+
+    name: str
+    command: str
+    benches: list[Bench]
+
+
+OPERATIONS = [
+    Goal("one node: getpid", most=1.02),
+    Goal("one node: open and close", most=1.02),
+    Goal("one node: fork, exit and wait of Python", most=1.02),
+    Goal("two nodes: `onnode 2 true`", "`true`", most=5),
+    Goal("two nodes: FIFO, write", most=4),
+    Goal("two nodes: semop", most=4),
+    Goal("two nodes: msgsnd or msgrcv", most=4),
+    Goal("two nodes: pipe to `onnode`, stream", least=0.6),
+    Goal("two nodes: pipe from `onnode`, stream", least=0.6),
+    Goal("two nodes: FIFO, stream", least=0.3),
+    Goal("two nodes: Unix socket, stream", least=0.3),
+]
+_MAKE = "Lua on two nodes, `make -j2` below `bash-ll`"
+_WATCHED = "3 idle nodes under `{}`, share of a core"
+
+_BENCHES = [
+    Bench("start", [Goal("`ssi start 3`, until the login prompts", most=1.6)], "--nodes 3"),
+    Bench(
+        "testbed",
+        [Goal("from `pytest` to the first command on 3 nodes", most=1.2)],
+        "--starts 5 --builds 0",
+    ),
+    Bench(
+        "recovery",
+        [Goal("crash of a writer's node, until the survivors' next write", most=1, of="ours")],
+        "--cases writes",
+    ),
+    Bench(
+        "idle",
+        [
+            Goal("idle node, share of a core", most=IDLE_PERCENT, of="ours"),
+            Goal(_WATCHED.format("ssi top"), most=MONITOR_PERCENT, of="difference"),
+            Goal(_WATCHED.format("ssi web"), most=MONITOR_PERCENT, of="difference"),
+        ],
+    ),
+    Bench(
+        "network",
+        [
+            Goal("switch, TCP stream", "kernel bridge, MTU 1500", least=SWITCH_RATIO),
+            Goal("switch, TCP stream", "kernel bridge, MTU 32000", least=SWITCH_RATIO),
+        ],
+    ),
+    Bench("operations", OPERATIONS, "--rounds 5"),
+    Bench("ps", [Goal("`ps -ef` on three nodes", most=3)]),
+    Bench(
+        "move",
+        [
+            Goal("process of 200 KB: `migrate`", most=1.3),
+            Goal("process of 100 MB: `migrate -w`, pages", "TCP copy into memory", least=0.8),
+        ],
+    ),
+    Bench(
+        "connections",
+        [Goal("a server moves: pause of a client of the cluster address", most=PAUSE_RATIO)],
+    ),
+    Bench("address", [Goal("requests at the cluster address", "IPVS alone", least=0.95)]),
+    Bench(
+        "localhost",
+        [
+            Goal("connect by localhost, to another node", most=LOCALHOST_RATIO),
+            Goal("round trip by localhost, to another node", most=LOCALHOST_RATIO),
+        ],
+    ),
+    Bench(
+        "levelling",
+        [
+            Goal("simulation: 80 equal jobs on 50 nodes, leveller", most=1.1),
+            Goal("simulation: 80 mixed jobs on 50 nodes, leveller", most=1.1),
+        ],
+    ),
+    Bench(
+        "building",
+        [
+            Goal("Lua, `make -j1` on one node", most=1.3),
+            Goal(_MAKE, "one node", least=1.6),
+            Goal(_MAKE, "files dealt out by hand", least=1),
+            Goal(_MAKE, "GNU parallel over ssh", least=1),
+            Goal(_MAKE, "distcc", least=1),
+            Goal("Lua on two nodes, `make -j4` below `bash-ll`", least=1.6),
+        ],
+    ),
+    Bench(
+        "jobs",
+        [
+            Goal("zlib's `configure` below `bash-ll`", most=1.05),
+            Goal("a loop of 50 `sed` below `bash-ll`", most=1.05),
+            Goal("`xargs -P2 gzip`, jobs of 0.1 s, below `bash-ll`, two nodes", least=1.4),
+            Goal("`xargs -P2 gzip`, jobs of 1 s, below `bash-ll`, two nodes", least=1.8),
+            Goal("Python's `Pool(2)`, 9 s of work, below `bash-ll`, two nodes", least=1.75),
+        ],
+    ),
+    Bench(
+        "files",
+        [
+            Goal("`tar x` of 3000 small files", most=2),
+            Goal("first `grep -r` from another node", most=4),
+            Goal("`rm -rf` after that", most=1),
+        ],
+    ),
+]
+
+_COUNTS = 16, 32, 64, 100
+_MOST_BY_COUNT: dict[str, dict[int, float]] = {
+    "start, per node": {32: 1.5, 100: 2},
+    "start and all services, per node": {},
+    "idle, share of a core per node": {},
+    "idle, PSS per node": {},
+    "`onnode N true`": dict.fromkeys(_COUNTS, 1),  # independent of the size
+    "`ps -e`": {},
+    "`clreg set size 1`": {},
+    "`onall true`": {},
+    "crash, until the next write": {32: 4, 100: 30},
+    "stop": {},
+}
+
+
+def _list_sizes() -> Iterator[Goal]:
+    for what, limits in _MOST_BY_COUNT.items():
+        for count in _COUNTS:
+            yield Goal(f"{count} nodes: {what}", most=limits.get(count))
+    yield Goal("32 nodes: 2000 system calls on each")
+
+
+FIGURES = Table("figures", "make bench", _BENCHES)
+SIZES = Table("sizes", "make bench ONLY=size", [Bench("size", [*_list_sizes()], timeout_s=2400)])
