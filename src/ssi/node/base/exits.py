@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import select
@@ -11,6 +12,7 @@ import struct
 
 from ssi.node.base.processes import EXIT_CODE, STATE, read_stat
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import wait_readable
 
 _PIDFD_GET_INFO = 0xC040FF0B
@@ -47,6 +49,7 @@ async def wait_reaped(pid: int) -> None:
 
 def read_zombie(pid: int, *, states: str = "Z") -> int | None:
     """Return the wait status of a zombie; None for other processes."""
+    # ENOENT or ESRCH: the process is reaped. After any other error the status is unknown too.
     with contextlib.suppress(OSError, IndexError):
         fields = read_stat(pid)
         if fields[STATE] in states:
@@ -56,7 +59,7 @@ def read_zombie(pid: int, *, states: str = "Z") -> int | None:
 
 def _read_info(fd: int) -> int:
     """Return the wait status of a reaped process."""
-    with contextlib.suppress(OSError):
+    with surviving("read an exit status", errno.ESRCH, errno.ENOTTY, errno.EINVAL):
         info = _INFO.pack(_PIDFD_INFO_EXIT, 0)
         mask, status = _INFO.unpack(fcntl.ioctl(fd, _PIDFD_GET_INFO, info))
         if mask & _PIDFD_INFO_EXIT:

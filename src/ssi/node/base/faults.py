@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import signal
 import socket
@@ -12,6 +13,7 @@ import time
 from pathlib import Path
 
 from ssi.node.base.smallfiles import closing_fd, is_readable
+from ssi.node.base.surviving import surviving
 
 FILE = Path("/run/ssi/public/fault")
 """Holds a point's name. A second word "node", "criu" or "cut" names another victim than ssid; with
@@ -57,7 +59,7 @@ def hit(point: str, criu: int = 0) -> bool:
 def cut() -> None:
     """Break all connections with other nodes."""
     for fd in map(int, os.listdir("/proc/self/fd")):
-        with contextlib.suppress(OSError):
+        with surviving("cut a connection", errno.EBADF, errno.ENOTCONN):
             if not stat.S_ISSOCK(os.fstat(fd).st_mode):
                 continue
             with socket.socket(fileno=os.dup(fd)) as one:

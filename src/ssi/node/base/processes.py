@@ -122,7 +122,7 @@ def list_exiting() -> list[int]:
     """Return the processes that are closing their files, or whose first thread alone has ended."""
     pids = []
     for pid in list_pids():
-        with contextlib.suppress(OSError, IndexError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, IndexError):
             fields = read_stat(pid)
             if int(fields[FLAGS]) & _PF_EXITING and (fields[0] != "Z" or int(fields[THREADS]) > 1):
                 pids.append(pid)

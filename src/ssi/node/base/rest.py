@@ -7,7 +7,7 @@ A wakeup with cold caches costs more than a poll's own work, so all polls share 
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import errno
 import math
 import os
 import time
@@ -16,6 +16,7 @@ from collections.abc import Callable
 from ssi.common.changes import Changes
 from ssi.node.base.processes import find_process
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.surviving import surviving
 
 WATCH_S = 1.0
 QUIET_LOOKS = 5
@@ -86,7 +87,8 @@ class Rest:
                 await tick(WATCH_S)
                 up_s, idle_s = map(float, os.pread(uptime, LINE, 0).split())
                 if is_large():
-                    with contextlib.suppress(OSError):  # corosync ends when the node leaves
+                    # corosync ends when the node leaves.
+                    with surviving("read corosync's CPU time", errno.EINVAL):
                         idle_s += time.process_time() + time.clock_gettime(corosync)
                 self.note(int(os.pread(load, LINE, 0).split()[-1]), cpus * up_s - idle_s)
 

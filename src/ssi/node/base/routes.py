@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import socket
 import struct
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ from ssi.node.base.netlink import (
     attribute,
     read_attributes,
 )
+from ssi.node.base.surviving import surviving
 
 # The kernel's own table, of this node's addresses, and the place of its rule.
 RT_TABLE_LOCAL = 255
@@ -134,7 +136,8 @@ class Routes(Netlink):
             self.ask(kind, b"".join(parts), flags)
 
     def _delete(self, kind: int, *parts: bytes) -> None:
-        with contextlib.suppress(OSError):
+        gone = errno.ENOENT, errno.ESRCH, errno.EADDRNOTAVAIL, errno.ENODEV
+        with surviving("delete an address, route or rule", *gone):
             self.ask(kind, b"".join(parts))
 
     # -- addresses -----------------------------------------------------------------------------

@@ -39,6 +39,7 @@ class Receipts:
     def send(self, receipt: Receipt) -> None:
         """Send a receipt, if the network takes it."""
         address = node_address(receipt.to), RECEIPT_PORT
+        # Any error counts as a lost packet.
         with contextlib.suppress(OSError):
             self._socket.sendto(_INDEX.pack(receipt.index), address)
 

@@ -43,6 +43,7 @@ def _has_sent(sent: socket.socket) -> bool:
 
 def send_leave(node: int, ring: int, gone: Collection[int]) -> None:
     """Have this node's corosync form a ring without `gone`. The leave may be lost."""
+    # Any error counts as a lost packet.
     with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as sender:
         leave = totem.render_leave(node, ring, gone)
         sender.sendto(leave, socket.MSG_DONTWAIT, (node_address(node), totem.PORT))

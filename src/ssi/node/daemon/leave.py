@@ -52,7 +52,7 @@ def _kill_porter() -> bool:
 def _has_pages() -> bool:
     """Return whether this node has memory that moved processes still need."""
     for pid in list_userland():
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             if read_record(f"/proc/{pid}/comm") == f"{PAGES}\n":
                 return True
     return False
@@ -145,6 +145,7 @@ async def leave(
         kill(pid, signal.SIGTERM)
         await wait_until(lambda: not find_process("dlm_controld"), timeout_s=STEP_S)
     if find_process("corosync"):
+        # The node leaves even if corosync has ended meanwhile, or refuses.
         with contextlib.suppress(SsiError):
             await root.run("corosync-cfgtool", "-H")
         await wait_until(lambda: not find_process("corosync"), timeout_s=STEP_S)

@@ -8,12 +8,13 @@ node would stay a member, vote, and hold locks that other nodes wait for. So the
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import errno
 import socket
 
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.power import give_up
 from ssi.node.base.smallfiles import read_text
+from ssi.node.base.surviving import surviving
 from ssi.node.userland.root import GFS2
 
 _NETLINK_KOBJECT_UEVENT = 15  # linux/netlink.h
@@ -32,7 +33,8 @@ async def watch(host: HostLine) -> None:
         # GFS2 may have withdrawn before this ssid started.
         while not _has_withdrawn():
             event = b""
-            with contextlib.suppress(OSError):  # the socket's buffer has overflowed
+            # The socket's buffer has overflowed.
+            with surviving("read the kernel's events", errno.ENOBUFS):
                 while not event.startswith(OFFLINE):
                     event = await asyncio.get_running_loop().sock_recv(events, 8192)
     give_up(host, WHY)
@@ -40,7 +42,8 @@ async def watch(host: HostLine) -> None:
 
 def _has_withdrawn() -> bool:
     for path in GFS2.glob("*/withdraw"):
-        with contextlib.suppress(OSError):  # the root is just being unmounted
+        # The root is just being unmounted.
+        with surviving("read GFS2's state", errno.ENOENT, errno.ENODEV):
             if read_text(path).strip() == "1":
                 return True
     return False

@@ -53,6 +53,7 @@ class Programs:
 
 def _is_program(name: str) -> bool:
     """Return whether the kernel protects a file from writes while it runs: not so for a script."""
+    # ESTALE: the file is removed. Any file that cannot be read counts as no program.
     with contextlib.suppress(OSError), open_name(name) as file:
         return os.pread(file, len(_MAGIC), 0) == _MAGIC
     return False

@@ -59,6 +59,7 @@ class Snapshots:
 
     @staticmethod
     def _read(path: Path) -> Snapshot | None:
+        # A snapshot that is missing, or unreadable for any reason, cannot be inherited.
         with contextlib.suppress(OSError, ProtocolError, struct.error):
             data = path.read_bytes()
             return Snapshot.load(_OWNER.unpack_from(data)[0], data[_OWNER.size :])

@@ -88,6 +88,7 @@ def _confirm(login: Login) -> Login | None:
     Debian's login(1) leaves the getty's entry as it is. Once the user is in, that program has
     given the terminal to the user, and has no controlling terminal any more.
     """
+    # The process has ended, or the terminal's name, which may be any text, leads nowhere.
     with contextlib.suppress(OSError):
         has_terminal = int(read_stat(login.pid)[4])
         if login.user:
@@ -101,6 +102,7 @@ def _confirm(login: Login) -> Login | None:
 def _read_logins(node: int) -> dict[str, Login]:
     """Return this node's logins by the names of their sessions."""
     path = SYSROOT / f"cluster/node{node}/run/utmp"
+    # A root may lack utmp, or have anything in its place.
     with contextlib.suppress(OSError), path.open("rb") as file:
         logins = enumerate(map(_confirm, parse_utmp(file.read(MAX_RECORDS * UTMP.size))))
         return {f"n{node}s{place}": login for place, login in logins if login}

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import functools
 import itertools
 import os
@@ -15,6 +16,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from ssi.common.errors import SsiError
 from ssi.common.wire import Value
 from ssi.node.base.smallfiles import write_bytes
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.userland.launcher import Launcher, Program
 from ssi.node.userland.root import USERLAND, is_mounted
@@ -55,7 +57,7 @@ def start_in_ramdisk(
             start_new_session=session,
         )
         # Unlike the daemons, the command may take much memory; the OOM killer may then kill it.
-        with contextlib.suppress(OSError):
+        with surviving("set a command's OOM score", errno.ENOENT, errno.ESRCH):
             write_bytes(f"/proc/{process.pid}/oom_score_adj", b"0")
         return Child(process.pid, process.wait)
 

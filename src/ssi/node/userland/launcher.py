@@ -363,6 +363,7 @@ class Launcher:
 
     def drop(self, key: str) -> None:
         """Make the launcher close the descriptor that it keeps under `key`, if any."""
+        # A launcher that is gone keeps nothing.
         with contextlib.suppress(SsiError):
             self._send(_HEAD.pack(_Request.KEEP, key.encode()))
 

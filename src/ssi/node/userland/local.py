@@ -360,6 +360,7 @@ def _name(peer: Peer) -> str:
 
 def _turn_away(connection: socket.socket) -> None:
     text = b"too many requests of yours are under way\n"
+    # The caller is turned away even if it has gone, or the text does not fit.
     with contextlib.suppress(OSError):
         connection.send(
             frames.encode_frame(Reply.STDERR, text) + frames.encode_frame(Reply.END, bytes([BUSY]))

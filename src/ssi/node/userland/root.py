@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import ctypes
 import errno
 import fcntl
@@ -17,6 +16,7 @@ from ssi.node.base import features
 from ssi.node.base.libc import LIBC
 from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import wait_until
 
 SYSROOT = Path("/sysroot")
@@ -183,7 +183,8 @@ async def _leave_userland() -> None:
         await run("sync")
     if is_mounted(USERLAND):
         await run("umount", os.fspath(USERLAND))
-    with contextlib.suppress(OSError):  # the host's deadline decides
+    # The host's deadline decides.
+    with surviving("release the loop devices"):
         _release_loops()
 
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import array
 import asyncio
 import contextlib
+import errno
 import fcntl
 import os
 import termios
@@ -14,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from ssi.common.hostmessages import ConsoleSize
 from ssi.common.wire import CHUNK, Value
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import wait_writable
 
 TIOCVHANGUP = 0x5437
@@ -129,7 +131,7 @@ class Streams(Value):
         """Hang the terminal up, if there is a terminal: a read then returns the end of input."""
         if self.terminal < 0:
             return
-        with contextlib.suppress(OSError):
+        with surviving("hang a terminal up", errno.EIO):
             theirs = fcntl.ioctl(self.terminal, TIOCGPTPEER, os.O_NOCTTY | os.O_CLOEXEC)
             with closing_fd(theirs):
                 fcntl.ioctl(theirs, TIOCVHANGUP)

@@ -22,7 +22,7 @@ def _find_devices() -> set[int]:
     """Return the device numbers of the terminals on which processes of the userland run."""
     devices = set()
     for pid in list_userland():
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             fields = read_stat(pid)
             devices.add(int(fields[4]))
     return devices - {0}
@@ -42,5 +42,6 @@ def wall(node: str, text: str) -> None:
     flags = os.O_WRONLY | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC
     for device in _find_devices():
         if path := _find_path(device):
+            # A terminal may be full, gone or hung up; no error may keep the text from the others.
             with contextlib.suppress(OSError), closing_fd(os.open(path, flags)) as fd:
                 os.write(fd, message.replace("\n", "\r\n").encode())

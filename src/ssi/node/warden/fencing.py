@@ -56,6 +56,7 @@ class Fencing:
         sbd syncs before it obeys, and waits for the root until the watchdog resets the machine.
         """
         is_fenced = False
+        # A slot that cannot be read in time shows no fence.
         with contextlib.suppress(SsiError, TimeoutError):
             async with asyncio.timeout(SLOT_S):
                 if self._sbd:
@@ -97,6 +98,7 @@ class Fencing:
             await self._changes.wait_for(
                 lambda: other.node in self._council.list_quiet(time.monotonic())
             )
+            # Any failure of the BMC confirms nothing, and the next turn asks again.
             with contextlib.suppress(OSError, SsiError):
                 if await agents.is_off(bmc):
                     logger.warning("the BMC confirms node%d's death: the power is off", other.node)

@@ -32,6 +32,7 @@ class Gossip:
         """Send a report; the next report replaces a lost report."""
         data = wire.encode(report)
         for node in self._lower | self._heard:
+            # Any error counts as a lost packet; WireGuard has its own for an unknown peer.
             with contextlib.suppress(OSError):
                 self._socket.sendto(data, (tunnel_address(node), PORT))
 

@@ -63,6 +63,7 @@ class Landing:
             while True:
                 come, (address, port) = await accept(self._listener)
                 known = address == self._endpoints.address(self._other)
+                # Any error of the connection is a refusal, which is logged below.
                 with contextlib.suppress(OSError), on_failure(come.close):
                     if known and port in self._endpoints.sources and await self._has_token(come):
                         return come

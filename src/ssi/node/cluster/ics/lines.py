@@ -182,6 +182,7 @@ class Lines:
 
         After an earlier close the peer might lose unread bytes. Not during `run`.
         """
+        # Any error means that the connection has ended already.
         with contextlib.suppress(OSError):
             await self.flush()
             self._socket.shutdown(socket.SHUT_WR)

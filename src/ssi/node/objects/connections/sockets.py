@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import socket
 import struct
 from collections.abc import Collection, Iterator, Mapping
 
 from ssi.common.wire import Value
 from ssi.node.base.netlink import Netlink
+from ssi.node.base.surviving import surviving
 from ssi.node.cluster.state.listeners import Port, Protocol
 from ssi.node.objects.connections.connection import NUMBERS, Connection, read_address
 from ssi.node.process.descriptors import list_open
@@ -120,7 +122,8 @@ def resume(pid: int) -> None:
     for fd, one in list_of(pid).items():
         if one.protocol is Protocol.TCP and not one.listens:
             # The socket may be closed, or the process may have ended.
-            with contextlib.suppress(OSError), duplicated_socket(pid, fd) as line:
+            gone = errno.ESRCH, errno.ENOENT, errno.EBADF, errno.ENOTSOCK
+            with surviving("resume a connection", *gone), duplicated_socket(pid, fd) as line:
                 if line.getsockopt(socket.IPPROTO_TCP, _TCP_REPAIR):
                     line.setsockopt(socket.IPPROTO_TCP, _TCP_REPAIR, 0)
 

@@ -11,6 +11,7 @@ import errno
 from ssi.common.errors import SsiError
 from ssi.node.base.fuse import Op, Request
 from ssi.node.base.fusechannel import answer_by
+from ssi.node.base.surviving import surviving
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
@@ -78,6 +79,7 @@ class FifoEnds(FarEnds[FifoEnd]):
             return
         self._given_up.add(number)
         if node:
+            # The home has died, or `insist` has logged its errors.
             with contextlib.suppress(SsiError):
                 await self._rpc.insist(node, CancelOpen(number))
 
@@ -106,7 +108,7 @@ class FifoEnds(FarEnds[FifoEnd]):
             self._tasks.spawn(self._claim_rest())
 
     async def _claim(self, name: str) -> None:
-        with contextlib.suppress(OSError):
+        with surviving("claim a FIFO", errno.ENOSPC):
             await self._homes.claim(name)
 
     async def _claim_rest(self) -> None:

@@ -53,6 +53,7 @@ class Homes(homes.Homes):
         self._tasks = Tasks()
         self.is_used: Callable[[str], bool] = lambda _: False
         """Whether other nodes use a pipe of this node."""
+        # A boot's first ssid finds no file; an unreadable file must not keep ssid from starting.
         with contextlib.suppress(OSError, ProtocolError):
             saved = wire.load(_Saved, wire.decode(path.read_bytes()))
             self._own.update({check_name(Table.FIFO, name): n for name, n in saved.own.items()})

@@ -9,7 +9,6 @@ node. All state is in the kernels and the directory, where a restarted ssid find
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import dataclasses
 import errno
 import functools
@@ -23,6 +22,7 @@ from pathlib import Path
 from ssi.common.wire import Errno
 from ssi.node.base.caller import Caller
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -286,7 +286,7 @@ class Segments:
     async def _answer_permissions(self, request: SetPermissions, _: Call) -> None:
         one = request.segment
         if here := self._kernel.find(one.id):
-            with contextlib.suppress(OSError):
+            with surviving("set a segment's permissions", errno.EINVAL, errno.EIDRM):
                 self._kernel.make(dataclasses.replace(one, mode=one.mode | here.mode & ~0o777), 0)
 
     async def _answer_left(self, _request: Detached, _call: Call) -> None:

@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
+import errno
 import socket
 import struct
 
 from ssi.common.wire import Value
 from ssi.node.base.caller import read_caller
+from ssi.node.base.surviving import surviving
 from ssi.node.process.device import duplicated_socket
 from ssi.node.process.signals import deliver
 
@@ -41,7 +42,7 @@ class Note(Value):
 
     def notify(self, *, comes: bool) -> None:
         """Notify the process of a message, or tell its thread that the registration has ended."""
-        with contextlib.suppress(OSError):
+        with surviving("notify of a message", errno.ESRCH, errno.ECONNREFUSED, errno.EAGAIN):
             if self.how == SIGEV_SIGNAL and comes and self.signal:
                 value = ctypes.c_int64(self.value).value
                 deliver(self.pid, self.signal, 0, 0, value, code=SI_MESGQ)

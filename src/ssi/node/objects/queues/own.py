@@ -153,6 +153,7 @@ class Own:
 
     async def _follow(self, inode: int) -> None:
         if before := self._sending.get(inode):
+            # Any error of the earlier sending goes to the callers that wait for it.
             with contextlib.suppress(Exception):
                 await before
         self._sending[inode] = self._next.pop(inode)

@@ -157,6 +157,7 @@ class Relays:
         found = set()
         for relay in self._relays.values():
             if relay.handle and relay.state == State.RUNS:
+                # EIO: no ghost is left.
                 with contextlib.suppress(OSError):
                     body, fd = self._bodies.of(relay.handle)
                     found |= {fd} if body is owner else set()

@@ -4,8 +4,8 @@
 from __future__ import annotations
 
 import collections
-import contextlib
 import dataclasses
+import errno
 import os
 import re
 import socket
@@ -13,6 +13,7 @@ import struct
 from collections.abc import Iterator, Mapping
 
 from ssi.node.base.netlink import Netlink, read_attributes
+from ssi.node.base.surviving import surviving
 from ssi.node.userland.root import SYSROOT
 
 _NETLINK_SOCK_DIAG = 4
@@ -58,7 +59,7 @@ def find_bound(inode: int) -> Report | None:
 
 def is_log_of(node: int, inode: int) -> bool:
     """Return whether a file of the root is the socket of a node's syslog; may wait for the root."""
-    with contextlib.suppress(OSError):
+    with surviving("find a syslog's socket", errno.ENOENT, errno.ENOTDIR):
         return (SYSROOT / f"cluster/node{node}/run/syslog").stat().st_ino == inode
     return False
 
@@ -83,7 +84,7 @@ def list_reports(show: int, inode: int | None = None) -> Iterator[Report]:
         socket.AF_UNIX, 0, 0, _ALL_STATES, inode or 0, show, _NO_COOKIE, _NO_COOKIE
     )
     # The kernel answers with an error if the socket is gone.
-    with Netlink(_NETLINK_SOCK_DIAG) as line, contextlib.suppress(OSError):
+    with Netlink(_NETLINK_SOCK_DIAG) as line, surviving("list Unix sockets", errno.ENOENT):
         ask = line.dump if inode is None else line.ask
         for reply in ask(_SOCK_DIAG_BY_FAMILY, request):
             kind, state, number = _REPLY.unpack_from(reply)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
-import contextlib
+import errno
 import time
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -17,6 +17,7 @@ from ssi.common.errors import UsageError
 from ssi.common.samples import EVERY_S, Process, Service, Usage
 from ssi.common.wire import Message, Record
 from ssi.node.base.smallfiles import read_record
+from ssi.node.base.surviving import surviving
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Call, Ics, Request
 from ssi.node.cluster.state.services import Active
@@ -96,7 +97,8 @@ class Feed:
 
     def _note_move(self, pid: int, former: int) -> None:
         name = "a process"
-        with contextlib.suppress(OSError):  # the process has ended already
+        # The process has ended already.
+        with surviving("read a process's name", errno.ENOENT, errno.ESRCH):
             name = read_record(f"/proc/{pid}/comm").strip()
         self._cluster.propose(RecordMove(pid, name, former, self._cluster.node, time.time()))
 

@@ -28,7 +28,7 @@ class PortOwners:
             return
         self._listening, self._owners = listening, {}
         for pid in pids:
-            with contextlib.suppress(OSError):  # the process has ended
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 if ports := {listening[name] for _, name in list_open(pid) if name in listening}:
                     self._owners[pid] = sorted(ports)[:MOST_SHOWN]
 

@@ -62,6 +62,7 @@ def count_network(devices: str, interface: str) -> int:
 
 def _read_root() -> tuple[int, int, bool]:
     """Return the root's free and total KiB, and whether it recovers. This takes no lock."""
+    # A sample goes without the root after any error: it may be unmounted or withdrawn.
     with contextlib.suppress(OSError):
         if blocks := [read_record(os.fspath(path)) for path in GFS2.glob("*/lock_module/block")]:
             disk = os.statvfs(SYSROOT)

@@ -141,6 +141,7 @@ class Loads:
             await asyncio.gather(*(self._send(node, request) for node in listeners))
 
     async def _send(self, node: int, request: SpreadLoads) -> None:
+        # Any error counts as lost gossip, which the next round replaces.
         with contextlib.suppress(SsiError):
             rumors = await self._ics.ask(node, request, timeout_s=GOSSIP_S)
             self._gossip.merge(rumors, time.monotonic())

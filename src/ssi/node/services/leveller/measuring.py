@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import collections
-import contextlib
 import dataclasses
 import os
 import time
@@ -210,8 +209,7 @@ class Meter:
     def _forget(self, pids: Collection[int]) -> None:
         for pid in pids:
             if process := self.processes.pop(pid, None):
-                with contextlib.suppress(OSError):
-                    os.close(process.file)
+                os.close(process.file)
 
 
 def describe(process: MeasuredProcess, now_s: float, moved_s: float | None) -> Job:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import errno
 import os
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -16,6 +17,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import GROUP, PARENT, SESSION, read_stat
 from ssi.node.base.smallfiles import closing_fd, read_record
+from ssi.node.base.surviving import surviving
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import by_own_thread, wait_at_most, wait_readable
 from ssi.node.process.location import Locator
@@ -168,7 +170,10 @@ class Placing:
 
     async def _watch(self, inode: int, pid: int) -> None:
         """Learn from a process that has just begun here."""
-        with contextlib.suppress(OSError), closing_fd(os.pidfd_open(pid)) as fd:
+        with (
+            surviving("watch a program", errno.ESRCH, errno.ENOENT, errno.EINVAL),
+            closing_fd(os.pidfd_open(pid)) as fd,
+        ):
             self.programs.learn(inode, light=await wait_at_most(WORTH_S, wait_readable(fd)))
         self._begun.discard(pid)
 

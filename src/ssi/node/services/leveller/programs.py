@@ -32,6 +32,7 @@ LOCAL = ("usr/bin/hostname", "usr/bin/uname", "usr/lib/ssi/command", "usr/bin/on
 
 def _find_inodes(paths: Iterable[Path]) -> Iterator[int]:
     for path in paths:
+        # A root may lack the program, or have anything in its place.
         with contextlib.suppress(OSError):
             yield path.stat().st_ino
 

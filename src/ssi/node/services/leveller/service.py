@@ -295,6 +295,7 @@ class Leveller:
 
     async def _send_began(self, node: int, pid: int, why: str) -> None:
         """Tell a node why a process begins there."""
+        # The process begins there whatever becomes of this message.
         with contextlib.suppress(SsiError):
             await self._ics.ask(node, Began(pid, why), timeout_s=ASK_S)
 
@@ -451,5 +452,6 @@ async def _prepare(loads: Loads) -> None:
     await asyncio.sleep(PREPARE_S)
     if len(loads.members) > FEW:  # all would probe at once, and most never see a move
         return
+    # After any failure, the first move probes again.
     with contextlib.suppress(SsiError):
         await criu.learn_kernel()

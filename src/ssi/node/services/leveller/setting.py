@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
-import contextlib
+import errno
 import secrets
 from collections.abc import Mapping
 
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Value
 from ssi.node.base.smallfiles import read_text, write_bytes
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.registers import SetRegister
@@ -84,7 +85,7 @@ async def restore_setting(cluster: Cluster) -> None:
     if NAMES & state.registers.values.keys():
         return
     text = ""
-    with contextlib.suppress(OSError):
+    with surviving("read the leveller's setting", errno.ENOENT):
         text = await by_own_thread(lambda: read_text(FILE))
     for name, value in parse_setting(text).items():
         cluster.propose(SetRegister(name, value))

@@ -3,12 +3,13 @@
 
 from __future__ import annotations
 
-import contextlib
+import errno
 import hashlib
 from pathlib import Path
 
 from ssi.common.addresses import node_address
 from ssi.common.wire import Value
+from ssi.node.base.surviving import surviving
 
 PREFIX = "nqn.2002-11.ssi:"
 TARGET = Path("/sys/kernel/config/nvmet")
@@ -81,7 +82,8 @@ def list_connected() -> dict[Export, Path]:
     """Return the controller of each export that this node uses."""
     found = {}
     for controller in CONTROLLERS.glob("*"):
-        with contextlib.suppress(OSError):  # the controller is being deleted
+        # The controller is being deleted.
+        with surviving("read an NVMe controller", errno.ENOENT, errno.ENODEV):
             if (name := _read(controller / "subsysnqn")).startswith(PREFIX):
                 address = dict(pair.split("=") for pair in _read(controller / "address").split(","))
                 node = int(address["traddr"].rpartition(".")[2])

@@ -11,6 +11,7 @@ import asyncio
 import collections
 import contextlib
 import dataclasses
+import errno
 import os
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -19,6 +20,7 @@ from pathlib import Path
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import fold_nodes
 from ssi.common.wire import Record
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -98,7 +100,8 @@ class MountCommands:
     async def _is_in_userland(self, pid: int) -> bool:
         """Return whether a process's mounts would propagate to the userland, as a visitor's do."""
         usual = {one.peers for one in await self._local.read() if one.target == "/"}
-        with contextlib.suppress(OSError):
+        gone = errno.ENOENT, errno.ESRCH, errno.EACCES, errno.EINVAL
+        with surviving("read a caller's mounts", *gone):
             if Path(f"/proc/{pid}/root").readlink() == Path("/"):
                 return any(
                     one.peers in usual for one in kernel.read_mounts(pid) if one.target == "/"
@@ -263,6 +266,7 @@ class MountCommands:
         if held := mounts.find_disk(plain, operand):
             return held.mount.target
         disk = None
+        # The operand need not name a disk.
         with contextlib.suppress(SsiError):
             disk = await self._local.identify(Mount(operand[:MAX_TEXT], ""))
         for one in reversed(mounts.table):
@@ -305,6 +309,6 @@ class MountCommands:
 
 def _has_own_devices(pid: int) -> bool:
     """Return whether a process sees this node's /dev; a visitor sees its home's."""
-    with contextlib.suppress(OSError):
+    with surviving("read a caller's namespace", errno.ENOENT, errno.ESRCH, errno.EACCES):
         return Path(f"/proc/{pid}/ns/mnt").stat().st_ino == USERLAND.stat().st_ino
     return False

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import re
 import stat
@@ -14,6 +15,7 @@ from pathlib import Path
 from ssi.common.wire import Value
 from ssi.node.base.processes import list_userland
 from ssi.node.base.smallfiles import closing_fd, read_bytes, read_text
+from ssi.node.base.surviving import surviving
 from ssi.node.services.mounts.fstab import unescape
 
 SHARED = frozenset({"/", "/cluster", "/dev/shm"})
@@ -75,7 +77,7 @@ def is_shared(path: str, mounts: Sequence[Mounted], targets: Collection[str]) ->
 def find_user(target: str) -> int | None:
     """Return a process with an open file, its program or its directory in the mount on `target`."""
     for pid in list_userland():
-        with contextlib.suppress(OSError):
+        with surviving("list a process's files", errno.ENOENT, errno.ESRCH):
             top = Path(f"/proc/{pid}")
             if any(
                 _leads_to(pid, link, target)
@@ -88,13 +90,14 @@ def find_user(target: str) -> int | None:
 def find_mounted(device: str) -> str | None:
     """Return a mount point of a device, in the mount namespace of any process."""
     for pid in list_userland():
-        with contextlib.suppress(OSError):
+        with surviving("read a process's mounts", errno.ENOENT, errno.ESRCH, errno.EINVAL):
             if targets := [one.target for one in read_mounts(pid) if one.device == device]:
                 return targets[0]
     return None
 
 
 def _leads_to(pid: int, link: Path, target: str) -> bool:
+    # The file may be closed by now, and its file system may give any error.
     with contextlib.suppress(OSError):
         if is_below(os.fspath(link.readlink()), target):
             # The process may have opened a file there before the mount.
@@ -108,6 +111,7 @@ def _leads_to(pid: int, link: Path, target: str) -> bool:
 
 def identify_gfs2(device: str) -> str | None:
     """Return the UUID of a GFS2 file system that locks through the DLM; None for other devices."""
+    # The user may name anything; mount(8) then reports the error.
     with contextlib.suppress(OSError):
         if stat.S_ISBLK(Path(device).stat().st_mode):
             with closing_fd(os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)) as fd:

@@ -7,11 +7,12 @@ GFS2's exact statfs (statfs_quantum=0) is no remedy: each call would lock all re
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import errno
 import os
 from collections.abc import Iterable
 
 from ssi.node.base.smallfiles import closing_fd, read_text
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -32,7 +33,10 @@ class SyncSpace(Request[None], kind="sync-space"):
 def _sync(directories: Iterable[str]) -> None:
     for directory in directories:
         # The descriptor keeps the disk mounted: statfs_sync exists during an unmount, too.
-        with contextlib.suppress(OSError), closing_fd(os.open(directory, os.O_PATH)) as fd:
+        with (
+            surviving("sync a disk's free space", errno.ENOENT, errno.ENODEV),
+            closing_fd(os.open(directory, os.O_PATH)) as fd,
+        ):
             device = os.fstat(fd).st_dev
             for path in GFS2.glob("*/id"):
                 if read_text(path).strip() == f"{os.major(device)}:{os.minor(device)}":

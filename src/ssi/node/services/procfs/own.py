@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import logging
 import os
 import secrets
@@ -15,6 +16,7 @@ from pathlib import Path
 from ssi.common.errors import ProtocolError
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import list_pids
+from ssi.node.base.surviving import surviving
 from ssi.node.cluster.ics.server import Call
 from ssi.node.process.location import Locator
 from ssi.node.services.procfs.rows import ListRows, Memory, Report, Row, Rows, boot_time, mask_stat
@@ -89,7 +91,7 @@ def _read_some(path: Path) -> bytes:
 def _read_memories(pids: Collection[int], found: dict[int, Memory]) -> None:
     for pid in pids:
         directory = Path(f"/proc/{pid}")
-        with contextlib.suppress(OSError):
+        with surviving("read a process's arguments", errno.ENOENT, errno.ESRCH, errno.EACCES):
             owner = (directory / "environ").stat()
             cmdline, environ = (_read_some(directory / name) for name in ("cmdline", "environ"))
             found[pid] = Memory(cmdline, environ, owner.st_uid, owner.st_gid)

@@ -71,6 +71,7 @@ async def _wants_local(request: Request) -> bool:
     # Another thread of the caller may keep the memory locked while the root is blocked.
     environ = Path(f"/proc/{request.pid}/environ")
     reading = asyncio.get_running_loop().run_in_executor(None, environ.read_bytes)
+    # A caller whose environment cannot be read, for any reason, gets the default.
     with contextlib.suppress(OSError, TimeoutError):
         async with asyncio.timeout(SLOW_S):
             return OPT_OUT in (await reading).split(b"\0")
