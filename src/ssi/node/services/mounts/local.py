@@ -12,6 +12,7 @@ from pathlib import Path
 from ssi.common import wire
 from ssi.common.errors import SsiError, TimedOut
 from ssi.common.tools import OWN_PATH
+from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.state.mounts import Mount, Mounts
@@ -23,9 +24,6 @@ logger = logging.getLogger(__name__)
 
 RECORD = Path("/run/ssi/mounts.json")
 PROGRAM_S = 60.0
-
-# As with systemd, only errors that are left in the file system prevent the mount.
-CHECK = 'fsck -aM -t "$0" "$1" >&2; [ $(($? & 4)) = 0 ] || ! command -v fsck'
 
 
 class LocalMounts:
@@ -117,8 +115,9 @@ class LocalMounts:
 
     async def check(self, mount: Mount) -> None:
         """Run fsck on a disk that no other node has mounted."""
+        script = read_script("check-disk.sh")
         try:
-            await self.run("sh", "-c", CHECK, mount.kind, mount.source, timeout_s=None)
+            await self.run("sh", "-c", script, "sh", mount.kind, mount.source, timeout_s=None)
         except SsiError as error:
             raise SsiError(f"fsck has found errors that it cannot correct: {error}") from error
 
