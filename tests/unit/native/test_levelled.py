@@ -15,7 +15,7 @@ from ssi.host.build import native
 from ssi.host.build.compiled import SHARED
 from ssi.host.paths import NATIVE
 from ssi.node.base.smallfiles import is_readable
-from ssi.node.services.leveller.programs import BITS, Programs, find_programs
+from ssi.node.services.leveller.programs import BITS, ProgramScores, find_programs
 
 SAY = "#!/bin/sh\nshift\necho placed $*\n"
 STARTS = {
@@ -74,7 +74,7 @@ def test_a_shell_and_what_searches_the_path(library: Library) -> None:
 
 
 def test_what_is_light_stays(library: Library) -> None:
-    programs = Programs(library.file)
+    programs = ProgramScores(library.file)
     programs.update(0)
     assert library.run("env", "echo", "1").startswith("placed")
     programs.learn(Path("/bin/echo").stat().st_ino, light=True)
@@ -93,7 +93,7 @@ def test_what_is_light_stays(library: Library) -> None:
 
 @pytest.mark.parametrize(("runnable", "asks"), [(1, False), (2, False), (3, True), (120, True)])
 def test_the_library_asks_only_with_a_long_run_queue(library, runnable, asks):
-    Programs(library.file).update(2)
+    ProgramScores(library.file).update(2)
     library.loadavg.write_text(f"7.00 0.58 0.59 {runnable}/467 32790\n")
     assert library.run("env", "echo", "1").startswith("placed") == asks
 

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from ssi.common.wire import Value
-from ssi.node.cluster.quorum import Connection
+from ssi.node.cluster.quorum import CorosyncConnection
 
 CPG_TYPE_AGREED = 2
 CPG_REASON_NODEDOWN = 3
@@ -79,7 +79,7 @@ def _read_change(lists: tuple[Any, ...]) -> Change:
     )
 
 
-class Group(Connection):
+class Group(CorosyncConnection):
     """Membership in one process group."""
 
     def __init__(

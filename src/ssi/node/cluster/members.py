@@ -13,7 +13,7 @@ from ssi.common.errors import TimedOut
 from ssi.common.hostmessages import ExpectedVotes, Heard, RingChanged
 from ssi.node.base.hostline import HostLine
 from ssi.node.cluster import silence
-from ssi.node.cluster.quorum import Connection, CorosyncError, Quorum
+from ssi.node.cluster.quorum import CorosyncConnection, CorosyncError, Quorum
 
 logger = logging.getLogger(__name__)
 
@@ -38,7 +38,7 @@ class Members:
         self._node = node
         self._corosync_fd = corosync_fd
         self._host = host
-        self._votes: Connection | None = None
+        self._votes: CorosyncConnection | None = None
         self._expected: int | None = None
         self._claims = False
         self.view: RingChanged | None = None
@@ -57,7 +57,7 @@ class Members:
         try:
             async with asyncio.timeout(timeout_s):
                 quorum = await retry(lambda: Quorum(self._see))
-                self._votes = await retry(lambda: Connection("votequorum", 8, None))
+                self._votes = await retry(lambda: CorosyncConnection("votequorum", 8, None))
                 await retry(quorum.track)
         except TimeoutError as error:
             raise TimedOut(

@@ -39,7 +39,7 @@ class CorosyncError(SsiError):
         self.status = status
 
 
-class Connection:
+class CorosyncConnection:
     """A connection to one of corosync's services, through its C library."""
 
     def __init__(self, service: str, version: int, *arguments: object) -> None:
@@ -81,7 +81,7 @@ class Connection:
         self.is_taken("dispatch", CS_DISPATCH_ALL)
 
 
-class Quorum(Connection):
+class Quorum(CorosyncConnection):
     """A connection to corosync that calls `on_view` at each change of the membership."""
 
     def __init__(self, on_view: Callable[[RingChanged], None]) -> None:

@@ -33,7 +33,7 @@ MS_BIND = 4096
 MNT_DETACH = 2
 
 
-class Mount(Value):
+class FuseMount(Value):
     """A mount. `key` names it in the launcher, and the backing directory (make-userland)."""
 
     path: str
@@ -47,13 +47,13 @@ class Mount(Value):
         return f"/run/ssi/{self.key}"
 
 
-PROC = Mount("/proc", "proc", MS_NOSUID | MS_NODEV | MS_NOEXEC)
+PROC = FuseMount("/proc", "proc", MS_NOSUID | MS_NODEV | MS_NOEXEC)
 # Nothing is made or changed there: a device's own node does that.
-DEVICES = Mount("/devfs", "devfs", MS_RDONLY | MS_NOSUID | MS_NOEXEC)
-QUEUES = Mount("/dev/mqueue", "mqueue", MS_NOSUID | MS_NODEV | MS_NOEXEC, 0o41777)
+DEVICES = FuseMount("/devfs", "devfs", MS_RDONLY | MS_NOSUID | MS_NOEXEC)
+QUEUES = FuseMount("/dev/mqueue", "mqueue", MS_NOSUID | MS_NODEV | MS_NOEXEC, 0o41777)
 
 
-async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
+async def open_channel(launcher: Launcher, mount: FuseMount) -> Channel | None:
     """Return the channel of `mount`, reusing an earlier ssid's; None if the mount fails."""
     if not features.MOUNTS and mount is not PROC:
         return None
@@ -76,7 +76,7 @@ async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
     return Channel(fd, mount.path, on_init=lambda: launcher.keep(sign, fd))
 
 
-def _mount(mount: Mount, fd: int) -> None:
+def _mount(mount: FuseMount, fd: int) -> None:
     """Mount the file system. The calling thread enters the userland, and must end there."""
     path, behind = mount.path.encode(), mount.behind.encode()
     # Namespace, root and working directory are the whole process's unless they are unshared.

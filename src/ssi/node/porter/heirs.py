@@ -26,7 +26,7 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
 from ssi.node.porter.porter import LOST, Porter
-from ssi.node.porter.snapshots import Snapshot, Snapshots
+from ssi.node.porter.snapshots import ObjectSnapshot, Snapshots
 
 logger = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ class ListSnapshots(Request[list[tuple[Number, Number]]], kind="list"):
     after: Number
 
 
-class Piece(wire.Record):
+class SnapshotPiece(wire.Record):
     """A piece of a snapshot that has `size` bytes in all."""
 
     owner: wire.Word
@@ -58,7 +58,7 @@ class Piece(wire.Record):
     data: bytes
 
 
-class FetchSnapshot(Request[Piece | None], kind="fetch"):
+class FetchSnapshot(Request[SnapshotPiece | None], kind="fetch"):
     """Asks for a piece of a snapshot; None if the node lacks this version."""
 
     number: Number
@@ -114,18 +114,20 @@ class Heirs:
         found = [(one.object, one.version) for one in known if one.object > request.after]
         return found[:MAX_LISTED]
 
-    async def _answer_fetch(self, request: FetchSnapshot, _: Call) -> Piece | None:
+    async def _answer_fetch(self, request: FetchSnapshot, _: Call) -> SnapshotPiece | None:
         one = self.snapshots.find(request.number)
         if one is None or one.version != request.version:
             return None
-        return Piece(one.owner, len(one.data), one.data[request.offset : request.offset + PIECE])
+        return SnapshotPiece(
+            one.owner, len(one.data), one.data[request.offset : request.offset + PIECE]
+        )
 
     async def _answer_gone(self, request: ForgetSnapshot, _: Call) -> None:
         self.snapshots.forget(request.number)
 
     # -- taking objects over ---------------------------------------------------------------------
 
-    async def gather(self, *dead: Home) -> list[Snapshot]:
+    async def gather(self, *dead: Home) -> list[ObjectSnapshot]:
         """Return the latest snapshot on any node of each object of dead nodes, newest first."""
         copies: dict[int, set[tuple[int, int]]] = {}
         for node, home in itertools.product([*self._rpc.others, self._rpc.node], dead):
@@ -147,7 +149,9 @@ class Heirs:
             if len(found) < MAX_LISTED:
                 return listed
 
-    async def _fetch_latest(self, number: int, copies: set[tuple[int, int]]) -> Snapshot | None:
+    async def _fetch_latest(
+        self, number: int, copies: set[tuple[int, int]]
+    ) -> ObjectSnapshot | None:
         """Return the latest of the `copies`, versions with their nodes, that is still to be had."""
         for version, node in sorted(copies, reverse=True):
             try:
@@ -157,7 +161,7 @@ class Heirs:
         logger.error("%s %x is lost: no node has sent its snapshot", self._name, number)
         return None
 
-    async def _fetch(self, number: int, version: int, node: int) -> Snapshot | None:
+    async def _fetch(self, number: int, version: int, node: int) -> ObjectSnapshot | None:
         """Return one node's snapshot; raises SsiError."""
         data = b""
         while True:
@@ -166,9 +170,9 @@ class Heirs:
                 raise SsiError(f"node{node} no longer has the snapshot")
             data += piece.data
             if len(data) >= piece.size:
-                return Snapshot.load(piece.owner, data)
+                return ObjectSnapshot.load(piece.owner, data)
 
-    async def make(self, one: Snapshot, value: int = 0) -> Frame | None:
+    async def make(self, one: ObjectSnapshot, value: int = 0) -> Frame | None:
         """Recreate an object here and send its snapshot to the other nodes; None on failure."""
         if not one.is_whole:
             logger.warning("%s %x was too large for a snapshot", self._name, one.object)

@@ -35,7 +35,7 @@ from ssi.node.porter.frames import (
     end_of,
     pack_peers,
 )
-from ssi.node.porter.program import Program, close_all
+from ssi.node.porter.program import PorterProgram, close_all
 
 LOST = Frame(Type.ANSWER, result=-errno.EIO)
 """The answer to a call that was pending when the porter was killed."""
@@ -58,7 +58,7 @@ class Porter:
     def __init__(self, cluster: Cluster, ics: Ics) -> None:
         self._cluster = cluster
         self._ics = ics
-        self._program = Program(self._on_packet, self._lose)
+        self._program = PorterProgram(self._on_packet, self._lose)
         self.is_ready = False
         """Whether the porter has reported all its ends."""
         self._changes = Changes()

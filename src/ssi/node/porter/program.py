@@ -26,7 +26,7 @@ CONNECT_S = 60.0
 AGAIN_S = 0.5
 
 
-class Program:
+class PorterProgram:
     """Keeps the porter running, and exchanges packets with the porter."""
 
     def __init__(

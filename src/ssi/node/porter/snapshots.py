@@ -20,7 +20,7 @@ _HEAD = struct.Struct("=QQII")
 _OWNER = struct.Struct("=I")
 
 
-class Snapshot(Record):
+class ObjectSnapshot(Record):
     """An object's state, as sent by its home (struct frame_kept of native/porter/frame.h)."""
 
     owner: int
@@ -33,7 +33,7 @@ class Snapshot(Record):
     data: bytes
 
     @classmethod
-    def load(cls, owner: int, data: bytes) -> Snapshot:
+    def load(cls, owner: int, data: bytes) -> ObjectSnapshot:
         """Parse a snapshot, or raise ProtocolError."""
         if len(data) < _HEAD.size:
             raise ProtocolError(f"a snapshot of {len(data)} bytes")
@@ -53,19 +53,19 @@ class Snapshots:
     def _path(self, number: int) -> Path:
         return self._directory / f"{int(self._kind)}-{number:016x}"
 
-    def find(self, number: int) -> Snapshot | None:
+    def find(self, number: int) -> ObjectSnapshot | None:
         """Return an object's snapshot."""
         return self._read(self._path(number))
 
     @staticmethod
-    def _read(path: Path) -> Snapshot | None:
+    def _read(path: Path) -> ObjectSnapshot | None:
         # A snapshot that is missing, or unreadable for any reason, cannot be inherited.
         with contextlib.suppress(OSError, ProtocolError, struct.error):
             data = path.read_bytes()
-            return Snapshot.load(_OWNER.unpack_from(data)[0], data[_OWNER.size :])
+            return ObjectSnapshot.load(_OWNER.unpack_from(data)[0], data[_OWNER.size :])
         return None
 
-    def list_of(self, owner: int) -> list[Snapshot]:
+    def list_of(self, owner: int) -> list[ObjectSnapshot]:
         """Return the snapshots that came from one boot of a node."""
         paths = self._directory.glob(f"{int(self._kind)}-{'[0-9a-f]' * 16}")
         found = [self._read(path) for path in paths]

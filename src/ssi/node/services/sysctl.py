@@ -60,7 +60,7 @@ RESERVED = (
 """ssid or the ramdisk sets these keys, or needs their defaults."""
 
 
-class Setting(Value):
+class SysctlLine(Value):
     """A line of a file. The key is a path below /proc/sys, or a glob."""
 
     place: str
@@ -76,7 +76,7 @@ def order_files(names: Mapping[str, Iterable[str]]) -> list[str]:
     return [found[name] for name in sorted(found) if fnmatch.fnmatch(name, "[!.]*.conf")] + [LAST]
 
 
-def parse_settings(path: str, text: str) -> tuple[list[Setting], list[str]]:
+def parse_settings(path: str, text: str) -> tuple[list[SysctlLine], list[str]]:
     """Return the settings of a file, and an error for each bad line."""
     settings, errors = [], []
     for number, line in enumerate(map(str.strip, text.splitlines()), 1):
@@ -90,17 +90,17 @@ def parse_settings(path: str, text: str) -> tuple[list[Setting], list[str]]:
         if not parts or ".." in parts or "\0" in key or not (equals or may_fail):
             errors.append(f"{place}: expected KEY = VALUE")
         else:
-            settings.append(Setting(place, "/".join(parts), value if equals else None, may_fail))
+            settings.append(SysctlLine(place, "/".join(parts), value if equals else None, may_fail))
     return settings, errors
 
 
 def plan_writes(
-    settings: Iterable[Setting], expand: Callable[[str], Iterable[str]]
-) -> dict[str, Setting]:
+    settings: Iterable[SysctlLine], expand: Callable[[str], Iterable[str]]
+) -> dict[str, SysctlLine]:
     """Return the setting for each key: the last one, and a glob's only if none names the key."""
     settings = list(settings)
     named = {one.key for one in settings}
-    writes: dict[str, Setting] = {}
+    writes: dict[str, SysctlLine] = {}
     for one in settings:
         is_glob = re.search(r"[*?\[]", one.key)
         for key in sorted(set(expand(one.key)) - named) if is_glob else [one.key]:

@@ -20,7 +20,7 @@ from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.userland.launcher import Launcher, Program
 from ssi.node.userland.root import USERLAND, is_mounted
-from ssi.node.userland.stdio import Input, Output, Streams, make_pipes
+from ssi.node.userland.stdio import CommandOutput, Input, Streams, make_pipes
 
 HANG_UP_S = 5.0
 """From SIGHUP to SIGKILL, when no caller waits for the command any more."""
@@ -146,7 +146,9 @@ class Command:
                 await self._hang_up(self._child)
                 raise
 
-    async def _follow(self, child: Child, stdin: Input, outputs: Mapping[str, Output]) -> int:
+    async def _follow(
+        self, child: Child, stdin: Input, outputs: Mapping[str, CommandOutput]
+    ) -> int:
         for number in self._early:
             self.kill(number)
         async with asyncio.TaskGroup() as group:
@@ -177,6 +179,6 @@ class Command:
             await self._used(len(data))
         stdin.end()
 
-    async def _pump_out(self, name: str, output: Output) -> None:
+    async def _pump_out(self, name: str, output: CommandOutput) -> None:
         while data := await output.read():
             await self._sink(name, data)

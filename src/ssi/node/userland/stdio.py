@@ -69,7 +69,7 @@ class Input:
             self._reader = -1
 
 
-class Output:
+class CommandOutput:
     """One output of a command: read when there is something, sent when there is buffer space."""
 
     def __init__(self, fd: int, chunk: int = CHUNK) -> None:
@@ -117,7 +117,7 @@ class Streams(Value):
     theirs: Sequence[int]
     """The command's descriptors from 0 on; ssid closes its copies once the command has started."""
     stdin: Input
-    outputs: Mapping[str, Output]
+    outputs: Mapping[str, CommandOutput]
     terminal: int = -1
 
     def resize(self, rows: int, columns: int) -> None:
@@ -155,7 +155,7 @@ def make_pipes(*, chunk: int = CHUNK, counted: bool = False) -> Streams:
     return Streams(
         (their_input, *(end for _, end in outputs)),
         Input(our_input, reader),
-        {name: Output(end, chunk) for name, (end, _) in zip(OUTPUTS, outputs, strict=True)},
+        {name: CommandOutput(end, chunk) for name, (end, _) in zip(OUTPUTS, outputs, strict=True)},
     )
 
 
@@ -164,7 +164,10 @@ def make_terminal(rows: int, columns: int, *, chunk: int = CHUNK) -> Streams:
     ours, theirs = os.openpty()
     typing = fcntl.fcntl(ours, fcntl.F_DUPFD_CLOEXEC, 0)
     streams = Streams(
-        (theirs, theirs, theirs), Input(typing), {"stdout": Output(ours, chunk)}, terminal=ours
+        (theirs, theirs, theirs),
+        Input(typing),
+        {"stdout": CommandOutput(ours, chunk)},
+        terminal=ours,
     )
     streams.resize(rows, columns)
     return streams

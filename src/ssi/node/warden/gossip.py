@@ -19,7 +19,7 @@ logger = logging.getLogger(__name__)
 PORT = 752
 
 
-class Gossip:
+class ReportExchange:
     """A warden calls all lower nodes, and answers the higher nodes that have called."""
 
     def __init__(self, node: int) -> None:

@@ -37,7 +37,7 @@ from ssi.node.cluster.silence import send_leave
 from ssi.node.warden import agents
 from ssi.node.warden.council import Council, Death, Rank, Report
 from ssi.node.warden.fencing import Fencing
-from ssi.node.warden.gossip import Gossip
+from ssi.node.warden.gossip import ReportExchange
 from ssi.node.warden.lease import Lease
 from ssi.node.warden.patience import Patience
 
@@ -66,7 +66,7 @@ class Warden:
         self._lease = lease
         self._council = Council(own, turn_s=2 * (charter.token_ms / 1000 + agents.HEAD_START_S))
         self._patience = Patience(self._council, charter.token_ms, watchdog_s)
-        self._gossip = Gossip(machine.node)
+        self._gossip = ReportExchange(machine.node)
         self._changes = Changes()
         self._ring: frozenset[int] = frozenset()
         self._ring_number = 0

@@ -42,7 +42,7 @@ def set_options(connection: socket.socket, slack: int = 1) -> None:
         connection.setsockopt(level, option, value)
 
 
-class Connection(Lines):
+class TlsConnection(Lines):
     """A connection whose TLS is done."""
 
     @classmethod
@@ -53,7 +53,7 @@ class Connection(Lines):
         *,
         comes: bool,
         slack: int = 1,
-    ) -> Connection:
+    ) -> TlsConnection:
         """Take over a connected socket; raises OSError, which includes TLS errors."""
         with on_failure(connection.close):
             set_options(connection, slack)

@@ -12,7 +12,7 @@ from ssi.common.errors import ProtocolError
 from ssi.node.base.accepting import accept
 from ssi.node.base.complaints import Complaints
 from ssi.node.base.smallfiles import on_failure
-from ssi.node.cluster.ics.connection import HELLO_S, Connection
+from ssi.node.cluster.ics.connection import HELLO_S, TlsConnection
 from ssi.node.cluster.ics.endpoints import Endpoints
 from ssi.node.cluster.ics.known import Hello, Known
 from ssi.node.cluster.ics.secure import Security
@@ -40,7 +40,7 @@ class Gate:
         self._endpoints = endpoints
         self._strangers: list[str] = []
         """The address of each connection whose hello has not come."""
-        self._guests: dict[int, Connection] = {}
+        self._guests: dict[int, TlsConnection] = {}
         self._complaints: dict[str, Complaints] = {}
         known.on_loss.append(self._lose)
 
@@ -89,12 +89,12 @@ class Gate:
 
     async def _admit(
         self, come: socket.socket, address: str, security: Security
-    ) -> tuple[Connection, Hello]:
+    ) -> tuple[TlsConnection, Hello]:
         """Return a connection with a daemon of the cluster, and its hello."""
         self._strangers.append(address)
         try:
             async with asyncio.timeout(HELLO_S * self._known.slack):
-                connection = await Connection.begin(
+                connection = await TlsConnection.begin(
                     come, security.come, comes=True, slack=self._known.slack
                 )
                 with on_failure(connection.close):
@@ -102,7 +102,7 @@ class Gate:
         finally:
             self._strangers.remove(address)
 
-    async def _check_hello(self, connection: Connection, address: str) -> Hello:
+    async def _check_hello(self, connection: TlsConnection, address: str) -> Hello:
         try:
             hello = await connection.receive_hello()
             if address != self._endpoints.address(hello.node):
@@ -114,7 +114,7 @@ class Gate:
             raise
         return hello
 
-    async def _serve(self, connection: Connection, hello: Hello, address: str) -> None:
+    async def _serve(self, connection: TlsConnection, hello: Hello, address: str) -> None:
         """Answer the calls of one node until the connection ends."""
         self._lose(hello.node)  # the node's ssid has been restarted
         self._guests[hello.node] = connection

@@ -11,7 +11,7 @@ from ssi.common.errors import NodeLost, ProtocolError
 from ssi.node.base.complaints import Complaints
 from ssi.node.base.smallfiles import on_failure
 from ssi.node.cluster.ics.client import Client
-from ssi.node.cluster.ics.connection import Connection
+from ssi.node.cluster.ics.connection import TlsConnection
 from ssi.node.cluster.ics.endpoints import Endpoints
 from ssi.node.cluster.ics.known import Known
 from ssi.node.cluster.ics.secure import Security
@@ -102,7 +102,7 @@ class Link:
             if not found.done():
                 found.set_exception(loss)
 
-    async def _connect(self) -> Connection:
+    async def _connect(self) -> TlsConnection:
         said: object = "no answer"
         try:
             async with asyncio.timeout(REACH_S * self._known.slack):
@@ -116,10 +116,10 @@ class Link:
             self._complaints.add(f"node{self._node}", said)
             raise _Unreached(said) from error
 
-    async def _try(self) -> Connection:
+    async def _try(self) -> TlsConnection:
         own, port = self._known.own.node, self._endpoints.port
         connected = await self._endpoints.connect(own, self._node, port)
-        connection = await Connection.begin(
+        connection = await TlsConnection.begin(
             connected, self._security.open, comes=False, slack=self._known.slack
         )
         with on_failure(connection.close):

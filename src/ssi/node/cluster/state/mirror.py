@@ -64,7 +64,7 @@ class SetWhole(Operation[Mirror], kind="whole"):
         return dataclasses.replace(now, whole=(self.boot, *self.others))
 
 
-class Mount(Operation[Mirror], kind="mount"):
+class MountRoot(Operation[Mirror], kind="mount"):
     """A node mounts the root, or has unmounted it."""
 
     boot: str

@@ -38,7 +38,7 @@ class Mount(Record):
         return (self.source, self.target, self.kind) == (other.source, other.target, other.kind)
 
 
-class Disk(Record):
+class FailoverDisk(Record):
     """A disk that one of `nodes` mounts, until that node's death is confirmed."""
 
     mount: Mount
@@ -56,7 +56,7 @@ class Disk(Record):
         """Return whether a living node may have the disk mounted."""
         return view.is_alive(self.holder, self.boot)
 
-    def assign(self, view: View) -> Disk:
+    def assign(self, view: View) -> FailoverDisk:
         """Return the disk with a living holder, if there is one: the first in `nodes`."""
         staying = (node for node in self.nodes if view.state_of(node) in _STAYING)
         heirs = [node for node in staying if self.failed.get(node) != view.boot_of(node)]
@@ -72,9 +72,9 @@ class Mounts(Record):
     table: tuple[Mount, ...] = ()
     unmounted: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """The last targets of `umount`, with its flags. A booting node skips their lines of fstab."""
-    disks: tuple[Disk, ...] = ()
+    disks: tuple[FailoverDisk, ...] = ()
 
-    def find_disk(self, *names: str) -> Disk | None:
+    def find_disk(self, *names: str) -> FailoverDisk | None:
         """Return the disk that has one of `names` as its source or target."""
         named = (one for one in self.disks if {one.mount.source, one.mount.target} & {*names})
         return next(named, None)
@@ -124,7 +124,7 @@ class RemoveMount(Operation[Mounts], kind="remove"):
 class AddDisk(Operation[Mounts], kind="add-disk"):
     """Add a disk, unless a living node holds the same source or target."""
 
-    disk: Disk
+    disk: FailoverDisk
 
     def apply(self, now: Mounts, view: View) -> Mounts:
         mount = self.disk.mount
@@ -145,7 +145,7 @@ class AssignDisks(Operation[Mounts], kind="assign-disks"):
 class TriedDisk(Operation[Mounts], kind="tried-disk"):
     """The holder has mounted a disk, or has failed to and gives it up."""
 
-    disk: Disk
+    disk: FailoverDisk
     has_failed: bool = False
 
     def apply(self, now: Mounts, _: View) -> Mounts:

@@ -29,7 +29,7 @@ class Outcome(Value):
     trouble: str = ""
 
 
-class Lines:
+class LineSplitter:
     """Bytes that become lines."""
 
     def __init__(self) -> None:
@@ -55,12 +55,12 @@ class Live:
 
     def __init__(self, output: Output) -> None:
         self._output = output
-        self._lines: dict[tuple[int, str], Lines] = {}
+        self._lines: dict[tuple[int, str], LineSplitter] = {}
         self._writing = asyncio.Lock()
 
     async def take(self, node: int, name: str, data: bytes) -> None:
         """Write the lines that are complete."""
-        lines = self._lines.setdefault((node, name), Lines())
+        lines = self._lines.setdefault((node, name), LineSplitter())
         await self._write(node, name, lines.feed(data))
 
     async def end(self, outcomes: Mapping[int, Outcome]) -> None:

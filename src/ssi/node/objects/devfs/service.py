@@ -12,7 +12,7 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.objects.devfs.ends import DeviceEnds
 from ssi.node.objects.devfs.inodes import Inodes
 from ssi.node.objects.devfs.own import Found, StatDevice, answer_stat
-from ssi.node.objects.devfs.tree import Tree
+from ssi.node.objects.devfs.tree import DeviceTree
 from ssi.node.objects.mount import DEVICES, open_channel
 from ssi.node.porter.frames import Kind
 from ssi.node.process.device import Device
@@ -29,7 +29,7 @@ class Devices:
         self._launcher = launcher
         self._rpc = rpc
         inodes = Inodes()
-        self._tree = Tree(inodes, rpc, ics, self._find_root)
+        self._tree = DeviceTree(inodes, rpc, ics, self._find_root)
         self._shown = shown
         device.openers[Kind.DEVICE] = DeviceEnds(inodes, device.porter, rpc)
         ics.serve(StatDevice.answered_by(self._answer_stat))

@@ -78,7 +78,7 @@ TTY = "tty"
 _DIRECTORY = FileInfo("", DIRECTORY, 0, 0, 0, 0, 2, 0)
 
 
-class Tree:
+class DeviceTree:
     """Answers the kernel's requests."""
 
     def __init__(self, inodes: Inodes, rpc: Rpc, ics: Ics, find_root: Callable[[], Path]) -> None:

@@ -18,7 +18,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home, Table, check_name
 from ssi.node.cluster.state.state import State
-from ssi.node.objects.fifo.homes import Homes
+from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.objects.fifo.pipes import AttachEnds, CancelOpen, ListEnds, OpenFifo
 from ssi.node.porter.frames import Kind, RouteFlag
 from ssi.node.porter.opened import FarEnd, FarEnds
@@ -42,7 +42,7 @@ class FifoEnd(FarEnd):
 class FifoEnds(FarEnds[FifoEnd]):
     """This node's ends of foreign FIFOs (image/kernel/patches/cuse-foreign.patch)."""
 
-    def __init__(self, homes: Homes, porter: Porter, rpc: Rpc, ics: Ics) -> None:
+    def __init__(self, homes: FifoHomes, porter: Porter, rpc: Rpc, ics: Ics) -> None:
         super().__init__(Kind.FIFO, FifoEnd, porter, rpc, RouteFlag.MOVES)
         self._homes = homes
         self._tasks = Tasks()

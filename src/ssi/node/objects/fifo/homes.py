@@ -36,7 +36,7 @@ class _Saved(wire.Record):
     seen: list[int]
 
 
-class Homes(homes.Homes):
+class FifoHomes(homes.Homes):
     """The homes of all FIFOs that this node knows."""
 
     def __init__(self, cluster: Cluster, path: Path = FILE) -> None:

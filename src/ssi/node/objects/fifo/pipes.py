@@ -16,7 +16,7 @@ from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Table, check_name
-from ssi.node.objects.fifo.homes import Homes
+from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
 from ssi.node.porter.opened import Opened, RequestNumber
 from ssi.node.porter.porter import LOST, Porter
@@ -67,7 +67,7 @@ class AttachEnds(Request[list[EndNumber]], kind="fifo-attached"):
 class Pipes:
     """This node's pipes that other nodes use."""
 
-    def __init__(self, homes: Homes, porter: Porter, rpc: Rpc, ics: Ics) -> None:
+    def __init__(self, homes: FifoHomes, porter: Porter, rpc: Rpc, ics: Ics) -> None:
         self._homes = homes
         self._porter = porter
         self._rpc = rpc

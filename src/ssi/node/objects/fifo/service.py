@@ -8,7 +8,7 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
 from ssi.node.objects.fifo.ends import FifoEnds
-from ssi.node.objects.fifo.homes import Homes
+from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.objects.fifo.pipes import Pipes
 from ssi.node.porter.frames import Kind
 from ssi.node.porter.porter import Porter
@@ -21,7 +21,7 @@ class Fifos:
     def __init__(
         self, cluster: Cluster, ics: Ics, porter: Porter, rpc: Rpc, device: Device
     ) -> None:
-        self._homes = Homes(cluster)
+        self._homes = FifoHomes(cluster)
         self._porter = porter
         self._ends = FifoEnds(self._homes, porter, rpc, ics)
         self._pipes = Pipes(self._homes, porter, rpc, ics)

@@ -20,8 +20,8 @@ from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.ipc import requests
 from ssi.node.objects.ipc.homes import IpcHomes, key_name
 from ssi.node.objects.ipc.indexes import Indexes
-from ssi.node.objects.ipc.objects import ControlSegment, GetObject, Objects
-from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_SET, IPC_STAT, ROOT, Kind
+from ssi.node.objects.ipc.objects import ControlSegment, GetObject, IpcObjects
+from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_SET, IPC_STAT, ROOT, IpcKind
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.porter.porter import Porter
 from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Listener, Verdict
@@ -40,13 +40,13 @@ MOST_MEMORY = 2**63 - 1
 IPC_INFO = 3
 """The answer is the same on every node."""
 
-COUNTS = {Kind.SEMAPHORES: 19, Kind.QUEUE: 12, Kind.MEMORY: 14}
+COUNTS = {IpcKind.SEMAPHORES: 19, IpcKind.QUEUE: 12, IpcKind.MEMORY: 14}
 """SEM_INFO and so on."""
 
-BY_INDEX = {Kind.SEMAPHORES: 18, Kind.QUEUE: 11, Kind.MEMORY: 13}
+BY_INDEX = {IpcKind.SEMAPHORES: 18, IpcKind.QUEUE: 11, IpcKind.MEMORY: 13}
 """SEM_STAT and so on."""
 
-BY_INDEX_ANY = {Kind.SEMAPHORES: 20, Kind.QUEUE: 13, Kind.MEMORY: 15}
+BY_INDEX_ANY = {IpcKind.SEMAPHORES: 20, IpcKind.QUEUE: 13, IpcKind.MEMORY: 15}
 """SEM_STAT_ANY and so on, which need no read permission."""
 
 LOCKING = {11, 12}
@@ -66,7 +66,7 @@ class Calls:
         self,
         homes: IpcHomes,
         porter: Porter,
-        objects: Objects,
+        objects: IpcObjects,
         segments: Segments,
         indexes: Indexes,
         rpc: Rpc,
@@ -82,20 +82,20 @@ class Calls:
 
     def serve(self, judges: dict[int, Judge]) -> None:
         """Register the judges of these calls."""
-        for kind, number in zip(Kind, (SYS_SEMGET, SYS_MSGGET, SYS_SHMGET), strict=True):
+        for kind, number in zip(IpcKind, (SYS_SEMGET, SYS_MSGGET, SYS_SHMGET), strict=True):
             judges[number] = _ours(partial(self._get, kind))
-        for kind, number in zip(Kind, (SYS_SEMCTL, SYS_MSGCTL, SYS_SHMCTL), strict=True):
+        for kind, number in zip(IpcKind, (SYS_SEMCTL, SYS_MSGCTL, SYS_SHMCTL), strict=True):
             judges[number] = _ours(partial(self._control, kind))
         judges[SYS_SHMAT] = _ours(self._attach)
 
     # -- keys ------------------------------------------------------------------------------------
 
-    async def _get(self, kind: Kind, call: HeldCall) -> Verdict:
-        key, flags = call.int_at(0), call.int_at(1 if kind is Kind.QUEUE else 2)
+    async def _get(self, kind: IpcKind, call: HeldCall) -> Verdict:
+        key, flags = call.int_at(0), call.int_at(1 if kind is IpcKind.QUEUE else 2)
         size = 0
-        if kind is Kind.SEMAPHORES:
+        if kind is IpcKind.SEMAPHORES:
             size = call.int_at(1)
-        elif kind is Kind.MEMORY:
+        elif kind is IpcKind.MEMORY:
             size = min(call.arguments[1], MOST_MEMORY)
         caller = read_caller(call.thread)
 
@@ -111,7 +111,7 @@ class Calls:
             request = GetObject(home.boot, kind, key, size, flags, caller)
             if (result := await self._rpc.ask(home.node, request)) is None:
                 return None
-            if result >= 0 and kind is not Kind.MEMORY:
+            if result >= 0 and kind is not IpcKind.MEMORY:
                 # A node that knows an object keeps a snapshot.
                 await self._porter.ask(home.owner, requests.fetch_snapshot(kind, result))
             return _to_verdict(result)
@@ -140,7 +140,7 @@ class Calls:
     # -- memory ----------------------------------------------------------------------------------
 
     async def _find_segment(self, identifier: int) -> Home:
-        home = self._homes.home_of(Kind.MEMORY, identifier) if identifier >= 0 else None
+        home = self._homes.home_of(IpcKind.MEMORY, identifier) if identifier >= 0 else None
         if home is None:
             raise OSError(errno.EINVAL, "no such segment")
         return home
@@ -159,9 +159,9 @@ class Calls:
 
         return await self._at_home(call, partial(self._find_segment, identifier), attempt)
 
-    def _is_local(self, kind: Kind, identifier: int, command: int) -> bool:
+    def _is_local(self, kind: IpcKind, identifier: int, command: int) -> bool:
         """Return whether a call concerns an unshared local segment; a removal never does."""
-        if kind is not Kind.MEMORY or command not in {IPC_SET, IPC_STAT} or identifier < 0:
+        if kind is not IpcKind.MEMORY or command not in {IPC_SET, IPC_STAT} or identifier < 0:
             return False
         home = self._homes.home_of(kind, identifier)
         return home == self._homes.own and not self._segments.is_shared(identifier)
@@ -183,8 +183,8 @@ class Calls:
 
     # -- all objects -----------------------------------------------------------------------------
 
-    async def _control(self, kind: Kind, call: HeldCall) -> Verdict:
-        at = 2 if kind is Kind.SEMAPHORES else 1
+    async def _control(self, kind: IpcKind, call: HeldCall) -> Verdict:
+        at = 2 if kind is IpcKind.SEMAPHORES else 1
         command, address = call.int_at(at), call.arguments[at + 1]
         if self._is_local(kind, call.int_at(0), command) or command == IPC_INFO:
             return CONTINUE
@@ -193,15 +193,15 @@ class Calls:
             return Verdict(highest, written=(address, data))
         if command in {BY_INDEX[kind], BY_INDEX_ANY[kind]}:
             return await self._stat_by_index(call, kind, command, address)
-        if kind is Kind.MEMORY and command in LOCKING:
+        if kind is IpcKind.MEMORY and command in LOCKING:
             return await self._attach(call)
-        if kind is Kind.MEMORY and command in {IPC_SET, IPC_STAT}:
+        if kind is IpcKind.MEMORY and command in {IPC_SET, IPC_STAT}:
             caller = read_caller(call.thread)
             return await self._control_memory(call, call.int_at(0), command, caller, address)
         return Verdict(error=errno.EINVAL)
 
     async def _stat_by_index(
-        self, call: HeldCall, kind: Kind, command: int, address: int
+        self, call: HeldCall, kind: IpcKind, command: int, address: int
     ) -> Verdict:
         """Perform IPC_STAT on the object at an index, and return its identifier."""
         caller = read_caller(call.thread)
@@ -210,7 +210,7 @@ class Calls:
         if found is None or home is None:
             return Verdict(error=errno.EINVAL)
         reader = ROOT if command == BY_INDEX_ANY[kind] else caller
-        if kind is Kind.MEMORY:
+        if kind is IpcKind.MEMORY:
             verdict = await self._control_memory(call, found, IPC_STAT, reader, address)
         else:
             frame = requests.control(kind, found, IPC_STAT, reader)

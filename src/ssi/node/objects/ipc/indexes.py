@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
-from ssi.node.objects.ipc.requests import Kind
+from ssi.node.objects.ipc.requests import IpcKind
 from ssi.node.objects.ipc.tables import read_table
 
 MOST = 64
@@ -25,9 +25,9 @@ SIZE, RESIDENT, SWAPPED = 3, 14, 15
 """Columns of the tables."""
 
 TABLES = {
-    Kind.QUEUE: "sysvipc/msg",
-    Kind.SEMAPHORES: "sysvipc/sem",
-    Kind.MEMORY: "sysvipc/shm",
+    IpcKind.QUEUE: "sysvipc/msg",
+    IpcKind.SEMAPHORES: "sysvipc/sem",
+    IpcKind.MEMORY: "sysvipc/shm",
 }
 SEMVMX = 32767
 
@@ -46,10 +46,10 @@ class Indexes:
     def __init__(self, rpc: Rpc, ics: Ics) -> None:
         self._rpc = rpc
         self._ics = ics
-        self._known: dict[tuple[int, Kind], list[int]] = {}
+        self._known: dict[tuple[int, IpcKind], list[int]] = {}
         """Identifiers, by the process that has asked and the kind."""
 
-    async def count(self, kind: Kind, pid: int) -> tuple[int, bytes]:
+    async def count(self, kind: IpcKind, pid: int) -> tuple[int, bytes]:
         """Return the highest index and the output of MSG_INFO, SEM_INFO or SHM_INFO."""
         text = (await read_table(self._ics, self._rpc.others, TABLES[kind])).decode()
         rows = sorted(
@@ -63,7 +63,7 @@ class Indexes:
             del self._known[next(iter(self._known))]
         return max(0, len(rows) - 1), _SUMS[kind](rows)
 
-    async def find(self, kind: Kind, pid: int, index: int) -> int | None:
+    async def find(self, kind: IpcKind, pid: int, index: int) -> int | None:
         """Return the identifier of an object, None if there is none of this index."""
         if (pid, kind) not in self._known:
             await self.count(kind, pid)
@@ -116,4 +116,4 @@ def _memory(rows: list[list[int]]) -> bytes:
     )
 
 
-_SUMS = {Kind.QUEUE: _queues, Kind.SEMAPHORES: _semaphores, Kind.MEMORY: _memory}
+_SUMS = {IpcKind.QUEUE: _queues, IpcKind.SEMAPHORES: _semaphores, IpcKind.MEMORY: _memory}

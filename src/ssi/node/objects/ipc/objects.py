@@ -20,7 +20,7 @@ from ssi.node.cluster.state.objects import Home, Table
 from ssi.node.objects.ipc import requests
 from ssi.node.objects.ipc.device import Identifier, Int32
 from ssi.node.objects.ipc.homes import IpcHomes, key_name, object_name
-from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_EXCL, IPC_SET, IPC_STAT, ROOT, Kind
+from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_EXCL, IPC_SET, IPC_STAT, ROOT, IpcKind
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.objects.ipc.undoers import Undoers
 from ssi.node.porter.frames import Frame
@@ -45,7 +45,7 @@ class GetObject(Request[Result | None], kind="ipc-get"):
     """Asks a key's home for the identifier; None if the caller must look up the home again."""
 
     boot: str
-    kind: Kind
+    kind: IpcKind
     key: Int32
     size: Annotated[int, range(-(2**31), 2**63)]
     flags: Int32
@@ -62,7 +62,7 @@ class ControlSegment(Request[tuple[Result, bytes] | None], kind="ipc-memory"):
     data: bytes
 
 
-class Objects:
+class IpcObjects:
     """This node's System V IPC objects."""
 
     def __init__(
@@ -118,7 +118,7 @@ class Objects:
         finally:
             self._leaving.discard((kind, key))
 
-    async def _release(self, kind: Kind, key: int) -> None:
+    async def _release(self, kind: IpcKind, key: int) -> None:
         """Release a key unless a new object has that key; call this within `_holding`."""
         _, when = self._making.get((kind, key), (0, 0.0))
         await asyncio.sleep(max(0.0, when + THROUGH_S - time.monotonic()))
@@ -154,7 +154,9 @@ class Objects:
         if request.boot != self._homes.own.boot:
             return None
         done = await self._porter.do_own(
-            requests.control(Kind.MEMORY, request.id, request.command, request.caller, request.data)
+            requests.control(
+                IpcKind.MEMORY, request.id, request.command, request.caller, request.data
+            )
         )
         data = done.data
         if done.result >= 0 and request.command == IPC_SET:
@@ -178,11 +180,11 @@ class Objects:
         if made and (self._homes.own.owner, made[0]) == (removal.owner, removal.size):
             del self._making[kind, key]  # the removing process has finished its get call
         with self._holding(kind, key):
-            if kind is Kind.MEMORY:
+            if kind is IpcKind.MEMORY:
                 await self._segments.on_removal(identifier)
             if key:
                 await self._release(kind, key)
-        if kind is not Kind.MEMORY:
+        if kind is not IpcKind.MEMORY:
             await self._homes.release(object_name(kind, identifier))
             await self._heirs.forget(removal.end)
         self._removing.discard(removal.end)
@@ -199,7 +201,7 @@ class Objects:
                 keys += [key_name(kind, made.result)] if made.result else []
                 objects.append(object_name(kind, identifier))
         memory = await self._segments.take(dead)
-        keys += [key_name(Kind.MEMORY, one.key) for one in memory if one.key]
-        objects += [object_name(Kind.MEMORY, one.id) for one in memory]
+        keys += [key_name(IpcKind.MEMORY, one.key) for one in memory if one.key]
+        objects += [object_name(IpcKind.MEMORY, one.id) for one in memory]
         logger.info("%d IPC objects of %s are here now", len(objects), [one.node for one in dead])
         return {Table.KEY: keys, Table.MOVED: objects}

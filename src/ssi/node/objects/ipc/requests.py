@@ -20,7 +20,7 @@ ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
 _WORD = 2**32 - 1
 
 
-class Kind(enum.IntEnum):
+class IpcKind(enum.IntEnum):
     """The kind of a System V IPC object."""
 
     SEMAPHORES = 0
@@ -37,9 +37,9 @@ def end_of(kind: int, identifier: int) -> int:
     return kind << 32 | identifier & _WORD
 
 
-def split_end(end: int) -> tuple[Kind, int]:
+def split_end(end: int) -> tuple[IpcKind, int]:
     """Return an object's kind and identifier."""
-    return Kind(end >> 32), end & _WORD
+    return IpcKind(end >> 32), end & _WORD
 
 
 def _build_call(
@@ -51,18 +51,18 @@ def _build_call(
     )
 
 
-def get(kind: Kind, key: int, size: int, flags: int, caller: Caller) -> Frame:
+def get(kind: IpcKind, key: int, size: int, flags: int, caller: Caller) -> Frame:
     """Return the call that finds the object of a key."""
     return _build_call(Operation.GET, end_of(kind, key), caller, b"", value=flags, result=size)
 
 
 def control(
-    kind: Kind, identifier: int, command: int, caller: Caller = ROOT, data: bytes = b""
+    kind: IpcKind, identifier: int, command: int, caller: Caller = ROOT, data: bytes = b""
 ) -> Frame:
     """Return the call for semctl(), msgctl() or shmctl()."""
     return _build_call(Operation.CONTROL, end_of(kind, identifier), caller, data, value=command)
 
 
-def fetch_snapshot(kind: Kind, identifier: int) -> Frame:
+def fetch_snapshot(kind: IpcKind, identifier: int) -> Frame:
     """Return the call that fetches an object's snapshot."""
     return _build_call(Operation.LOOK, end_of(kind, identifier), ROOT, b"")

@@ -10,7 +10,7 @@ from ssi.node.porter.opened import handle_of
 from ssi.node.porter.porter import Porter
 
 
-class Routes:
+class PorterRoutes:
     """The homes that ssid has sent to the porter."""
 
     def __init__(self, porter: Porter) -> None:

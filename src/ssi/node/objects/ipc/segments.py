@@ -32,7 +32,7 @@ from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.ipc import device, requests
 from ssi.node.objects.ipc.device import Device, Identifier, Segment
 from ssi.node.objects.ipc.homes import IpcHomes, object_name
-from ssi.node.objects.ipc.requests import IPC_STAT, Kind
+from ssi.node.objects.ipc.requests import IPC_STAT, IpcKind
 from ssi.node.porter.porter import Porter
 from ssi.node.userland.root import SYSROOT
 
@@ -141,7 +141,7 @@ class Segments:
         await self._cluster.wait_known()
         identifier, caller = request.id, request.caller
         about = await self._porter.do_own(
-            requests.control(Kind.MEMORY, identifier, IPC_STAT, caller)
+            requests.control(IpcKind.MEMORY, identifier, IPC_STAT, caller)
         )
         if about.result < 0:
             return -about.result, None
@@ -229,7 +229,7 @@ class Segments:
             if self._kernel.find(identifier):
                 return
             await asyncio.to_thread(self._path(one).unlink, missing_ok=True)
-        await self._homes.release(object_name(Kind.MEMORY, identifier))
+        await self._homes.release(object_name(IpcKind.MEMORY, identifier))
         await self._ask_others(RemoveSegment(identifier))
 
     def _is_used(self, identifier: int) -> bool:
@@ -293,7 +293,7 @@ class Segments:
         self._check_due.set()
 
     def _home_of(self, identifier: int) -> Home | None:
-        return self._homes.home_of(Kind.MEMORY, identifier)
+        return self._homes.home_of(IpcKind.MEMORY, identifier)
 
     async def take(self, dead: list[Home]) -> list[Segment]:
         """Become the home of dead nodes' segments that a live node has; return the segments."""

@@ -10,8 +10,8 @@ from ssi.node.cluster.state.state import State
 from ssi.node.objects.ipc.calls import Calls
 from ssi.node.objects.ipc.homes import IpcHomes
 from ssi.node.objects.ipc.indexes import Indexes
-from ssi.node.objects.ipc.objects import Objects
-from ssi.node.objects.ipc.routes import Routes
+from ssi.node.objects.ipc.objects import IpcObjects
+from ssi.node.objects.ipc.routes import PorterRoutes
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.objects.ipc.undoers import Undoers
 from ssi.node.porter.frames import Kind
@@ -37,12 +37,12 @@ class Ipc:
         listener: Listener,
     ) -> None:
         self._porter = porter
-        self._routes = Routes(porter)
+        self._routes = PorterRoutes(porter)
         homes = IpcHomes(cluster)
         heirs = Heirs(Kind.IPC, Snapshots(Kind.IPC), porter, cluster, rpc, ics)
         self._segments = Segments(cluster, homes, porter, rpc, ics)
         self._undoers = Undoers(porter, rpc, ics)
-        objects = Objects(homes, porter, self._segments, heirs, self._undoers, ics)
+        objects = IpcObjects(homes, porter, self._segments, heirs, self._undoers, ics)
         taking.makers.append(objects.take)
         calls = Calls(homes, porter, objects, self._segments, Indexes(rpc, ics), rpc, listener)
         calls.serve(foreign.judges)

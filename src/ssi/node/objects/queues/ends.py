@@ -18,9 +18,9 @@ from ssi.node.base.fusechannel import answer_by
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
-from ssi.node.objects.queues.homes import Homes, queue_name
+from ssi.node.objects.queues.homes import QueueHomes, queue_name
 from ssi.node.objects.queues.notifications import Note, read_note
-from ssi.node.objects.queues.own import OpenQueue, Own
+from ssi.node.objects.queues.own import OpenQueue, OwnQueues
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, RouteFlag, Type
 from ssi.node.porter.opened import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter
@@ -47,7 +47,7 @@ class QueueEnd(FarEnd):
 class QueueEnds(FarEnds[QueueEnd]):
     """This node's ends of foreign queues."""
 
-    def __init__(self, homes: Homes, own: Own, porter: Porter, rpc: Rpc) -> None:
+    def __init__(self, homes: QueueHomes, own: OwnQueues, porter: Porter, rpc: Rpc) -> None:
         super().__init__(Kind.QUEUE, QueueEnd, porter, rpc, RouteFlag.MOVES)
         self._homes = homes
         self._own = own

@@ -26,7 +26,7 @@ def queue_name(name: bytes) -> str:
     return quote_from_bytes(name, safe="")
 
 
-class Homes(homes.Homes):
+class QueueHomes(homes.Homes):
     """The homes of all queues that this node knows."""
 
     def __init__(self, cluster: Cluster) -> None:

@@ -23,7 +23,7 @@ from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.state.objects import Home, Table, check_name
-from ssi.node.objects.queues.homes import Homes, queue_name
+from ssi.node.objects.queues.homes import QueueHomes, queue_name
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
 from ssi.node.porter.heirs import Heirs
 from ssi.node.porter.opened import Opened, RequestNumber
@@ -56,10 +56,10 @@ class ReadQueueFile(Request[QueueFile | None], kind="queue-look"):
     name: str
 
 
-class Own:
+class OwnQueues:
     """This node's queues that other nodes use."""
 
-    def __init__(self, homes: Homes, porter: Porter, heirs: Heirs, ics: Ics) -> None:
+    def __init__(self, homes: QueueHomes, porter: Porter, heirs: Heirs, ics: Ics) -> None:
         self._homes = homes
         self._porter = porter
         self._heirs = heirs

@@ -11,9 +11,9 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
 from ssi.node.objects.mount import QUEUES, open_channel
 from ssi.node.objects.queues.ends import QueueEnds
-from ssi.node.objects.queues.homes import Homes
-from ssi.node.objects.queues.own import Own
-from ssi.node.objects.queues.tree import Tree
+from ssi.node.objects.queues.homes import QueueHomes
+from ssi.node.objects.queues.own import OwnQueues
+from ssi.node.objects.queues.tree import QueueTree
 from ssi.node.porter.frames import Kind
 from ssi.node.porter.heirs import Heirs
 from ssi.node.porter.porter import Porter
@@ -38,12 +38,12 @@ class Queues:
     ) -> None:
         self._launcher = launcher
         self._porter = porter
-        self._homes = Homes(cluster)
+        self._homes = QueueHomes(cluster)
         heirs = Heirs(Kind.QUEUE, Snapshots(Kind.QUEUE), porter, cluster, rpc, ics)
-        self._own = Own(self._homes, porter, heirs, ics)
+        self._own = OwnQueues(self._homes, porter, heirs, ics)
         taking.makers.append(self._own.take)
         self._ends = QueueEnds(self._homes, self._own, porter, rpc)
-        self._tree = Tree(self._homes, self._ends, rpc)
+        self._tree = QueueTree(self._homes, self._ends, rpc)
         device.openers[Kind.QUEUE] = self._ends
         device.on_answered.append(self._ends.settle)
 

@@ -17,7 +17,7 @@ from ssi.node.base.fusechannel import answer_by
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.queues.ends import QueueEnds
-from ssi.node.objects.queues.homes import Homes, queue_name
+from ssi.node.objects.queues.homes import QueueHomes, queue_name
 from ssi.node.objects.queues.own import ReadQueueFile
 
 DIRECTORY = stat.S_IFDIR | 0o1777
@@ -42,10 +42,10 @@ async def _refuse(_: Request) -> bytes:
     raise OSError(errno.EPERM, "only mq_open creates files in /dev/mqueue")
 
 
-class Tree:
+class QueueTree:
     """Answers the kernel's requests."""
 
-    def __init__(self, homes: Homes, ends: QueueEnds, rpc: Rpc) -> None:
+    def __init__(self, homes: QueueHomes, ends: QueueEnds, rpc: Rpc) -> None:
         self._homes = homes
         self._ends = ends
         self._rpc = rpc

@@ -27,7 +27,7 @@ from ssi.node.process.lifecycle.body import Body
 _ABOUT = struct.Struct("=QQI32s")
 
 
-class State(enum.IntEnum):
+class RelayState(enum.IntEnum):
     """The state of a relay."""
 
     RESTS = 1
@@ -46,7 +46,7 @@ class Relay:
     """The process's end."""
     handle: int
     """The handle of the far end; 0 if the far end is on this node too."""
-    state: State
+    state: RelayState
     move: str
     """The move for which the relay rests or is frozen."""
 
@@ -68,7 +68,7 @@ class Relays:
     def _on_held(self, end: ServedEnd, fds: Sequence[int]) -> None:
         inode, handle, state, move = _ABOUT.unpack(end.about)
         name = move.rstrip(b"\0").decode()
-        self._relays[end.number] = Relay(end.number, inode, handle, State(state), name)
+        self._relays[end.number] = Relay(end.number, inode, handle, RelayState(state), name)
         self._made.update((end.number, fd) for fd in fds)
 
     def _on_gone(self, end: ServedEnd) -> None:
@@ -126,9 +126,9 @@ class Relays:
 
         The socket's process is frozen, and has shut these halves. Raises OSError.
         """
-        relay.state, relay.move = State.FREEZES, path.parent.name
+        relay.state, relay.move = RelayState.FREEZES, path.parent.name
         await self._do(Operation.FREEZE, path, near.fileno(), number=relay.number)
-        relay.state = State.FROZEN
+        relay.state = RelayState.FROZEN
         saved = Saved.read(path)
         saved.take(near, halves)
         saved.write(path)
@@ -136,40 +136,40 @@ class Relays:
     async def settle(self, move: str, *, left: bool) -> None:
         """Resume the relays that were frozen for a move, or close them if the process has left."""
         await self._porter.wait_ready()
-        for relay in self._list(move, (State.FREEZES, State.FROZEN)):
+        for relay in self._list(move, (RelayState.FREEZES, RelayState.FROZEN)):
             self._finish(relay, continues=not left)
 
     async def begin(self, move: str, *, continues: bool) -> None:
         """Start the relays that came with a move, or close them all."""
         await self._porter.wait_ready()
-        for relay in self._list(move, (State.RESTS,)):
+        for relay in self._list(move, (RelayState.RESTS,)):
             self._finish(relay, continues=continues)
 
     async def settle_others(self, moves: Collection[str]) -> None:
         """Settle the relays that an earlier ssid has left from all moves but `moves`."""
         await self._porter.wait_ready()
         for relay in list(self._relays.values()):
-            if relay.state != State.RUNS and relay.move not in moves:
-                self._finish(relay, continues=relay.state != State.RESTS)
+            if relay.state != RelayState.RUNS and relay.move not in moves:
+                self._finish(relay, continues=relay.state != RelayState.RESTS)
 
     def list_used(self, owner: Body) -> set[int]:
         """Return the descriptors of `owner` that running relays use."""
         found = set()
         for relay in self._relays.values():
-            if relay.handle and relay.state == State.RUNS:
+            if relay.handle and relay.state == RelayState.RUNS:
                 # EIO: no ghost is left.
                 with contextlib.suppress(OSError):
                     body, fd = self._bodies.of(relay.handle)
                     found |= {fd} if body is owner else set()
         return found
 
-    def _list(self, move: str, states: Collection[State]) -> Sequence[Relay]:
+    def _list(self, move: str, states: Collection[RelayState]) -> Sequence[Relay]:
         return [one for one in self._relays.values() if one.move == move and one.state in states]
 
     def _finish(self, relay: Relay, *, continues: bool) -> None:
         """Resume a relay, or drop the relay without reporting a close to any process."""
         if continues:
-            relay.state, relay.move = State.RUNS, ""
+            relay.state, relay.move = RelayState.RUNS, ""
         operation = Operation.CONTINUE if continues else Operation.CLOSE
         call = Frame(Type.CALL, Kind.RELAY, operation, end=relay.number)
         self._tasks.spawn(self._porter.do_own(call))

@@ -33,7 +33,7 @@ _IN_RUN = re.compile(rb"(?:/var)?(/run/(?!(?:syslog|ssi|node|lock|systemd)[/\0])
 
 
 @dataclasses.dataclass(slots=True)
-class Report:
+class SocketReport:
     """The kernel's report of a socket."""
 
     kind: int
@@ -43,7 +43,7 @@ class Report:
     """A missing attribute is empty."""
 
 
-def find_bound(inode: int) -> Report | None:
+def find_bound(inode: int) -> SocketReport | None:
     """Return the socket that is bound to a file of the root; raises OSError.
 
     Accepted sockets have the same name as their listening socket.
@@ -78,7 +78,7 @@ def list_in_run() -> list[str]:
     )
 
 
-def list_reports(show: int, inode: int | None = None) -> Iterator[Report]:
+def list_reports(show: int, inode: int | None = None) -> Iterator[SocketReport]:
     """Yield all sockets, or the socket with `inode`; `show` selects the attributes."""
     request = _REQUEST.pack(
         socket.AF_UNIX, 0, 0, _ALL_STATES, inode or 0, show, _NO_COOKIE, _NO_COOKIE
@@ -89,4 +89,4 @@ def list_reports(show: int, inode: int | None = None) -> Iterator[Report]:
         for reply in ask(_SOCK_DIAG_BY_FAMILY, request):
             kind, state, number = _REPLY.unpack_from(reply)
             attributes = read_attributes(reply[_REPLY.size :])
-            yield Report(kind, state, number, collections.defaultdict(bytes, attributes))
+            yield SocketReport(kind, state, number, collections.defaultdict(bytes, attributes))

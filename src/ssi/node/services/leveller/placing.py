@@ -25,7 +25,7 @@ from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Load
 from ssi.node.services.leveller.loads import Loads
 from ssi.node.services.leveller.measuring import MeasuredProcess
-from ssi.node.services.leveller.programs import Programs, find_programs
+from ssi.node.services.leveller.programs import ProgramScores, find_programs
 
 WORTH_S = 0.05
 """A run that is shorter gains nothing on another node. A start there takes about as long again."""
@@ -97,7 +97,7 @@ class Placing:
     """Chooses the nodes of new programs, and learns from their runs."""
 
     def __init__(self, loads: Loads, locator: Locator) -> None:
-        self.programs = Programs()
+        self.programs = ProgramScores()
         self._loads = loads
         self._locator = locator
         self._begun: set[int] = set()

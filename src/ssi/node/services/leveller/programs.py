@@ -47,7 +47,7 @@ def find_programs(pids: Iterable[int]) -> list[int]:
     return list(_find_inodes(Path(f"/proc/{pid}/exe") for pid in pids))
 
 
-class Programs:
+class ProgramScores:
     """The scores of programs, by their inodes. A program with a negative score is light."""
 
     def __init__(self, file: Path = FILE) -> None:

@@ -95,7 +95,7 @@ CONNECTED = "the process has TCP sockets: it moves only when it is told to"
 DISPATCHES = "the program starts jobs, which another node could not spread"
 
 
-class Offer(Request[tuple[bool, Load]], kind="level-offer"):
+class OfferProcess(Request[tuple[bool, Load]], kind="level-offer"):
     """Return whether a process is better off on the receiver, and the receiver's load."""
 
     job: Job
@@ -134,7 +134,7 @@ class Leveller:
         self._not_before: dict[int, float] = {}
         """Until when a process is not tried again."""
         ics.serve(
-            Offer.answered_by(self._answer_offer),
+            OfferProcess.answered_by(self._answer_offer),
             Began.answered_by(self._answer_began),
             Explain.answered_by(space.foreign.pass_on(self._answer_why)),
         )
@@ -307,7 +307,7 @@ class Leveller:
     async def _try(self, move: Move, here: Load, cause: Cause) -> bool:
         """Offer a process to a node, and move it there; return whether the process has left."""
         job, node = move.job, move.node
-        welcome, load = await self._ics.ask(node, Offer(job, here, cause), timeout_s=ASK_S)
+        welcome, load = await self._ics.ask(node, OfferProcess(job, here, cause), timeout_s=ASK_S)
         self.loads.put(node, load)
         if not welcome:
             return False
@@ -323,7 +323,7 @@ class Leveller:
         logger.info("%s: process %d has gone to node%d", cause, job.pid, node)
         return True
 
-    async def _answer_offer(self, request: Offer, call: Call) -> tuple[bool, Load]:
+    async def _answer_offer(self, request: OfferProcess, call: Call) -> tuple[bool, Load]:
         job, there, cause = request.job, request.load, request.cause
         own = self.loads.list_all().get(self._cluster.node)
         welcome = (

@@ -21,7 +21,7 @@ from ssi.node.base.settings import Settings
 from ssi.node.base.waiting import by_own_thread, wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import Phase
-from ssi.node.cluster.state.mirror import Mirror, Mount, Offer, SetWhole, find_living
+from ssi.node.cluster.state.mirror import Mirror, MountRoot, Offer, SetWhole, find_living
 from ssi.node.cluster.state.view import View
 from ssi.node.services.mirror import array, nvme
 from ssi.node.services.mirror.nvme import Export
@@ -120,7 +120,7 @@ class MirroredDisk(root.Disk):
         """Announce the mount, after which the leader adds this node's half."""
         if self._cluster.boot in self._mirror.users:
             return
-        self._cluster.propose(Mount(self._cluster.boot, mounted=True))
+        self._cluster.propose(MountRoot(self._cluster.boot, mounted=True))
         whole = self._cluster.changes.wait_for(lambda: self._cluster.boot in self._mirror.whole)
         await wait_at_most(WHOLE_S if self._own else 0, whole)
 
@@ -131,7 +131,7 @@ class MirroredDisk(root.Disk):
             return
         self._steps["reach"].cancel()
         await _disconnect_all(ROOT_PORT)
-        self._cluster.propose(Mount(self._cluster.boot, mounted=False))
+        self._cluster.propose(MountRoot(self._cluster.boot, mounted=False))
         if not self._own:
             return
         shutdown = self._cluster.state.init.shutdown

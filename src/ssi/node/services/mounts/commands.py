@@ -27,7 +27,7 @@ from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.request import A
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
-from ssi.node.cluster.state.mounts import MAX_TEXT, Disk, Mount, PutMount, RemoveMount
+from ssi.node.cluster.state.mounts import MAX_TEXT, FailoverDisk, Mount, PutMount, RemoveMount
 from ssi.node.services.mounts import fstab, kernel
 from ssi.node.services.mounts.service import (
     COMMIT_S,
@@ -45,14 +45,14 @@ PLAIN, OWN = 100, 101
 """After OWN the script says that the command has acted on one node."""
 
 
-class Outcome(Record):
+class MountOutcome(Record):
     """A command's status, and its lines for standard error."""
 
     status: int = 0
     lines: Sequence[str] = ()
 
 
-class Typed(Request[Outcome], kind="mounts-typed"):
+class Typed(Request[MountOutcome], kind="mounts-typed"):
     """A command that root has typed on this node."""
 
     argv: Sequence[str]
@@ -79,23 +79,23 @@ class MountCommands:
         self._local = service.local
         ics.serve(Typed.answered_by(self._on_typed))
 
-    async def _on_typed(self, typed: Typed, _: Call) -> Outcome:
+    async def _on_typed(self, typed: Typed, _: Call) -> MountOutcome:
         # Ctrl-C must not leave a change half done.
         return await asyncio.shield(self._carry_out(typed))
 
-    async def _carry_out(self, typed: Typed) -> Outcome:
+    async def _carry_out(self, typed: Typed) -> MountOutcome:
         is_mount = typed.argv[0] == "mount"
         if not await self._is_in_userland(typed.pid):
-            return Outcome(PLAIN)
+            return MountOutcome(PLAIN)
         try:
             words = parse_words(typed.argv[1:], MOUNT if is_mount else UMOUNT)
             if words.changes_nothing:
-                return Outcome(PLAIN)
+                return MountOutcome(PLAIN)
             return await (self._mount if is_mount else self._umount)(words, typed)
         except FlagError as error:
-            return Outcome(MISUSED, [f"{error}; /bin/{typed.argv[0]} acts on this node alone"])
+            return MountOutcome(MISUSED, [f"{error}; /bin/{typed.argv[0]} acts on this node alone"])
         except SsiError as error:
-            return Outcome(FAILED, str(error).split("\n"))
+            return MountOutcome(FAILED, str(error).split("\n"))
 
     async def _is_in_userland(self, pid: int) -> bool:
         """Return whether a process's mounts would propagate to the userland, as a visitor's do."""
@@ -131,7 +131,7 @@ class MountCommands:
             left = await self._follow(target)
             raise SsiError("\n".join([*errors, *(left or [f"{target} is as before on all nodes"])]))
 
-    async def _mount(self, words: Words, typed: Typed) -> Outcome:
+    async def _mount(self, words: Words, typed: Typed) -> MountOutcome:
         if "all" in words.flags:
             return await self._mount_all(words)
         options = words.options.split(",")
@@ -142,17 +142,17 @@ class MountCommands:
         source, target, *more = words.operands
         is_foreign = fstab.is_device(source) and not _has_own_devices(typed.pid)
         if more or is_foreign or "move" in options:
-            return Outcome(OWN)
+            return MountOutcome(OWN)
         line = fstab.make_line(source, target, words.flags.get("types", "auto"), words.options)
         line = await self._service.resolve(line, typed.cwd)
         if not line.nodes and not await self._service.find_shared(line):
-            return Outcome(OWN)
+            return MountOutcome(OWN)
         words.check_passable()
         return await self._mount_line(line)
 
-    async def _mount_listed(self, words: Words, cwd: str) -> Outcome:
+    async def _mount_listed(self, words: Words, cwd: str) -> MountOutcome:
         if words.only_propagates:
-            return Outcome(OWN)
+            return MountOutcome(OWN)
         names = {words.operands[0], await self._local.resolve(words.operands[0], cwd)}
         lines, _ = await read_fstab()
         for line in lines:
@@ -161,9 +161,9 @@ class MountCommands:
                 mount = fstab.add_options(line.mount, words.options)
                 resolved = await self._service.resolve(dataclasses.replace(line, mount=mount))
                 return await self._mount_line(resolved)
-        return Outcome(OWN)
+        return MountOutcome(OWN)
 
-    async def _mount_all(self, words: Words) -> Outcome:
+    async def _mount_all(self, words: Words) -> MountOutcome:
         if words.options or words.operands:
             raise SsiError("-a takes neither options nor paths in a cluster")
         words.check_passable()
@@ -178,13 +178,13 @@ class MountCommands:
                     errors += [] if line.mount.has("nofail") else str(error).split("\n")
         answers = await self._ask_all(Follow(retry=True), {})
         errors += fold_errors({node: list(found.values()) for node, found in answers.items()})
-        return Outcome(FAILED if errors else 0, errors)
+        return MountOutcome(FAILED if errors else 0, errors)
 
-    async def _mount_line(self, line: fstab.Line) -> Outcome:
+    async def _mount_line(self, line: fstab.Line) -> MountOutcome:
         target = line.mount.target
         if shared := await self._service.find_shared(line):
             await self._mount_shared(shared)
-            return Outcome()
+            return MountOutcome()
         nodes = fstab.choose_nodes(line, is_cluster_disk=await self._is_cluster_disk(line))
         if not (up := self._rpc.alive.intersection(nodes)):
             raise SsiError(f"{target}: node {fold_nodes(nodes)} is not up")
@@ -193,7 +193,7 @@ class MountCommands:
         if disk := self._cluster.state.mounts.find_disk(target):
             up = {disk.holder}
         whose = "each node has its own" if len(up) > 1 else "no other node has this mount"
-        return Outcome(0, [f"{target} is mounted on node {fold_nodes(up)}; {whose}"])
+        return MountOutcome(0, [f"{target} is mounted on node {fold_nodes(up)}; {whose}"])
 
     async def _is_cluster_disk(self, line: fstab.Line) -> bool:
         with contextlib.suppress(SsiError):  # the disk may be another node's
@@ -217,30 +217,30 @@ class MountCommands:
             return None
         return self._cluster.state.mounts.find(target)
 
-    async def _remount(self, words: Words, cwd: str) -> Outcome:
+    async def _remount(self, words: Words, cwd: str) -> MountOutcome:
         target = await self._local.resolve(words.operands[-1], cwd)
         if known := await self._find_shared(target):
             words.check_passable()
             async with self._local.turn:
                 await self._service.publish(fstab.add_options(known, words.options))
             await self._confirm(target, PutMount(known))
-            return Outcome()
+            return MountOutcome()
         if any(line.nodes and line.mount.target == target for line in (await read_fstab())[0]):
             # mount(8) would read the line, and pass node= to the kernel.
             await self._local.run("mount", "--options-source=mtab", "-o", words.options, target)
-            return Outcome()
-        return Outcome(OWN if target in kernel.SHARED else PLAIN)
+            return MountOutcome()
+        return MountOutcome(OWN if target in kernel.SHARED else PLAIN)
 
-    async def _umount(self, words: Words, typed: Typed) -> Outcome:
+    async def _umount(self, words: Words, typed: Typed) -> MountOutcome:
         mounts = self._cluster.state.mounts
         table = (*mounts.table, *(disk.mount for disk in mounts.disks))
         if "all" in words.flags or not table:
-            return Outcome(OWN if table else PLAIN)
+            return MountOutcome(OWN if table else PLAIN)
         flags = tuple(f"--{name}" for name in ("lazy", "force") if name in words.flags)
         targets = [await self._find_target(operand, typed.cwd) for operand in words.operands]
         recursive = "recursive" in words.flags
         if not any(kernel.is_below(one.target, target) for one in table for target in targets):
-            return Outcome(PLAIN)
+            return MountOutcome(PLAIN)
         words.check_passable()
         for target in targets:
             below = {
@@ -256,7 +256,7 @@ class MountCommands:
                 else:
                     own = (f"--{one}" for one in ("read-only", "detach-loop") if one in words.flags)
                     await self._local.run("umount", *flags, *own, point)
-        return Outcome()
+        return MountOutcome()
 
     async def _find_target(self, operand: str, cwd: str) -> str:
         """Return the mount point that an operand of umount means."""
@@ -274,7 +274,7 @@ class MountCommands:
                 return one.target
         return await self._local.resolve(operand, cwd)
 
-    async def _umount_disk(self, disk: Disk, flags: tuple[str, ...]) -> None:
+    async def _umount_disk(self, disk: FailoverDisk, flags: tuple[str, ...]) -> None:
         """Unmount a disk that fails over; no node takes the disk over from then on."""
         target = disk.mount.target
         if disk.is_held(self._cluster.state.view) and disk.holder != self._cluster.node:

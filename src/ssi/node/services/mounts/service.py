@@ -20,7 +20,7 @@ from ssi.node.cluster.state.mounts import (
     MAX_MOUNTS,
     AddDisk,
     AssignDisks,
-    Disk,
+    FailoverDisk,
     Mount,
     PutMount,
     TriedDisk,
@@ -150,7 +150,7 @@ class MountService:
             return
         is_cluster_disk = bool(line.nodes and await self.local.identify(mount))
         if fstab.fails_over(line, is_cluster_disk=is_cluster_disk):
-            adding = AddDisk(Disk(mount, line.nodes, line.checks))
+            adding = AddDisk(FailoverDisk(mount, line.nodes, line.checks))
             mounts = (await self._cluster.commit(adding, timeout_s=COMMIT_S)).mounts
             disk = mounts.find_disk(mount.source, mount.target)
             if not disk or not disk.mount.is_like(mount):
@@ -162,10 +162,10 @@ class MountService:
                 await self.local.check(mount)
             await self.local.mount(mount)
 
-    def _holds(self, disk: Disk) -> bool:
+    def _holds(self, disk: FailoverDisk) -> bool:
         return (disk.holder, disk.boot) == (self._cluster.node, self._cluster.boot)
 
-    async def _mount_disk(self, disk: Disk) -> None:
+    async def _mount_disk(self, disk: FailoverDisk) -> None:
         try:
             if not await self.local.is_mounted(disk.mount.target):
                 await self.local.uncover(disk.mount.target)

@@ -19,7 +19,15 @@ from ssi.node.base.processes import list_pids
 from ssi.node.base.surviving import surviving
 from ssi.node.cluster.ics.server import Call
 from ssi.node.process.location import Locator
-from ssi.node.services.procfs.rows import ListRows, Memory, Report, Row, Rows, boot_time, mask_stat
+from ssi.node.services.procfs.rows import (
+    LastRows,
+    ListRows,
+    Memory,
+    Row,
+    Rows,
+    boot_time,
+    mask_stat,
+)
 
 logger = logging.getLogger(__name__)
 
@@ -97,7 +105,7 @@ def _read_memories(pids: Collection[int], found: dict[int, Memory]) -> None:
             found[pid] = Memory(cmdline, environ, owner.st_uid, owner.st_gid)
 
 
-class Own:
+class OwnProcesses:
     """Answers other nodes' requests about this node's processes."""
 
     def __init__(self, locator: Locator) -> None:
@@ -116,7 +124,7 @@ class Own:
         self._reading: asyncio.Future[None] | None = None
         self._resting: asyncio.TimerHandle | None = None
 
-    async def answer(self, request: ListRows, call: Call) -> Report:
+    async def answer(self, request: ListRows, call: Call) -> LastRows:
         """Send the rows changed since the caller's last request, or all rows."""
         # The scan outlives a reader that gives up, or each reader would begin it anew.
         scan = asyncio.create_task(self.scan(request.missed, afresh=request.afresh))
@@ -142,7 +150,7 @@ class Own:
             if size > PART:
                 await call.send(Rows(part))
                 part, size = [], 0
-        return Report(part, self._life, number, whole, gone, boot_time())
+        return LastRows(part, self._life, number, whole, gone, boot_time())
 
     def _rest(self) -> None:
         for watched in self._watched.values():

@@ -124,7 +124,7 @@ class Rows(Record):
     rows: Sequence[Row]
 
 
-class Report(Rows):
+class LastRows(Rows):
     """The last rows, and what the reader needs for its next request."""
 
     life: str
@@ -135,7 +135,7 @@ class Report(Rows):
     booted: float
 
 
-class ListRows(Request[Report], kind="processes"):
+class ListRows(Request[LastRows], kind="processes"):
     """Send the rows that have changed since an earlier report; some may come as parts."""
 
     life: str

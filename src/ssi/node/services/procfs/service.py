@@ -13,10 +13,10 @@ from ssi.node.objects.mount import PROC, open_channel
 from ssi.node.process.location import Locator
 from ssi.node.services.procfs import files, system
 from ssi.node.services.procfs.control import Control
-from ssi.node.services.procfs.own import Own
+from ssi.node.services.procfs.own import OwnProcesses
 from ssi.node.services.procfs.rows import ListRows
 from ssi.node.services.procfs.stock import StockTree
-from ssi.node.services.procfs.tree import Tree
+from ssi.node.services.procfs.tree import ProcTree
 from ssi.node.userland.launcher import Launcher
 
 OPEN_FILES = 3 << 16
@@ -36,7 +36,7 @@ class Proc:
         self._control = control
         resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
         ics.serve(
-            ListRows.answered_by(Own(locator).answer),
+            ListRows.answered_by(OwnProcesses(locator).answer),
             files.ReadFile.answered_by(files.answer_file),
             system.ReadSystem.answered_by(system.answer_system),
             tables.ReadTable.answered_by(tables.answer_table),
@@ -52,6 +52,6 @@ class Proc:
             await channel.forget(fuse.pack_forget(fuse.ROOT, str(pid)))
 
         self._locator.on_move.append(forget)
-        kind = Tree if features.MOUNTS else StockTree
+        kind = ProcTree if features.MOUNTS else StockTree
         tree = kind(self._cluster, self._ics, self._locator, self._control, channel)
         await channel.run(tree.answer)

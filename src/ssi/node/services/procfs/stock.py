@@ -11,7 +11,7 @@ from ssi.node.base.caller import MAX_PID
 from ssi.node.base.fuse import Attributes, Entry, Op, Request
 from ssi.node.objects.mount import PROC
 from ssi.node.services.procfs.inodes import LINK, is_number, local_node
-from ssi.node.services.procfs.tree import LONG_S, Tree
+from ssi.node.services.procfs.tree import LONG_S, ProcTree
 
 _FIRST_PID = local_node("0")
 
@@ -32,7 +32,7 @@ def _describe(name: str) -> Attributes:
     return Attributes(local_node(name), LINK, len(f"{PROC.behind}/{name}"))
 
 
-class StockTree(Tree):
+class StockTree(ProcTree):
     """The cluster's /proc by the means of a stock kernel."""
 
     async def answer(self, request: Request) -> bytes:

@@ -17,7 +17,7 @@ from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.objects.ipc.tables import TABLES, read_table
 from ssi.node.services.procfs.inodes import SYSTEM
-from ssi.node.services.procfs.table import Table
+from ssi.node.services.procfs.table import ForeignRows
 
 logger = logging.getLogger(__name__)
 
@@ -143,7 +143,7 @@ async def answer_system(_request: ReadSystem, _call: Call) -> Mapping[str, str]:
 class System:
     """The four files, all of one moment; and the files of sysvipc."""
 
-    def __init__(self, table: Table, ics: Ics) -> None:
+    def __init__(self, table: ForeignRows, ics: Ics) -> None:
         self._table = table
         self._ics = ics
         self._known: dict[int, Mapping[str, str]] = {}

@@ -38,7 +38,7 @@ class _Known:
 OnChange = Callable[[Collection[int]], Awaitable[None]]
 
 
-class Table:
+class ForeignRows:
     """All rows of the living nodes but this one."""
 
     def __init__(self, cluster: Cluster, ics: Ics, on_change: OnChange) -> None:

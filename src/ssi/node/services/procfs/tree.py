@@ -48,7 +48,7 @@ from ssi.node.services.procfs.inodes import (
 )
 from ssi.node.services.procfs.rows import Row, boot_time
 from ssi.node.services.procfs.system import System
-from ssi.node.services.procfs.table import Table
+from ssi.node.services.procfs.table import ForeignRows
 
 LONG_S = 3600.0
 SHORT_S = 1.0
@@ -78,14 +78,14 @@ async def _wants_local(request: Request) -> bool:
     return False
 
 
-class Tree:
+class ProcTree:
     """Answers the kernel's requests."""
 
     def __init__(
         self, cluster: Cluster, ics: Ics, locator: Locator, control: Control, channel: Channel
     ) -> None:
         self._ics = ics
-        self._table = Table(cluster, ics, self._tell)
+        self._table = ForeignRows(cluster, ics, self._tell)
         self._system = System(self._table, ics)
         self._locator = locator
         self._control = control

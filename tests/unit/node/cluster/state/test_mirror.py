@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ssi.common.half import Half
-from ssi.node.cluster.state.mirror import Mirror, Mount, Offer, SetWhole
+from ssi.node.cluster.state.mirror import Mirror, MountRoot, Offer, SetWhole
 from ssi.node.cluster.state.view import Node, NodeState, View
 from support.operations import transmit
 
@@ -48,5 +48,5 @@ def test_only_a_half_that_the_leader_has_called_whole_takes_over():
 def test_only_living_nodes_use_the_root():
     mirror, both = Mirror(users=frozenset({"dead", "b"})), view(a=1, b=2)
     for boot, mounted in ("a", True), ("b", False), ("dead", True):
-        mirror = transmit(Mount(boot, mounted)).apply(mirror, both)
+        mirror = transmit(MountRoot(boot, mounted)).apply(mirror, both)
     assert mirror.users == {"a"}

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from ssi.common.errors import UsageError
 from ssi.node.daemon.applets import gathered
-from ssi.node.daemon.applets.gathered import Folded, Json, Lines, Live, Outcome, Reader, fold
+from ssi.node.daemon.applets.gathered import Folded, Json, LineSplitter, Live, Outcome, Reader, fold
 from ssi.node.daemon.applets.onall import make_command
 from ssi.node.userland.local import Output
 
@@ -44,7 +44,7 @@ def show(
 
 @given(st.lists(st.binary(max_size=40) | st.just(b"\n")))
 def test_lines_are_what_was_written(pieces: list[bytes]) -> None:
-    lines = Lines()
+    lines = LineSplitter()
     found = [line for piece in pieces for line in lines.feed(piece)] + lines.end()
     text = b"".join(pieces)
     assert b"".join(found) == text + (b"" if text.endswith(b"\n") or not text else b"\n")
@@ -53,7 +53,7 @@ def test_lines_are_what_was_written(pieces: list[bytes]) -> None:
 
 def test_long_lines_are_broken(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gathered, "LONGEST_LINE", 10)
-    lines = Lines()
+    lines = LineSplitter()
     assert lines.feed(b"123456789") == []
     assert lines.feed(b"0") == [b"1234567890\n"]
     assert lines.end() == []

@@ -16,7 +16,7 @@ from ssi.node.cluster.state.objects import MOST, Claim, Home, Objects, Table
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Node, NodeState, View
 from ssi.node.objects.fifo import homes
-from ssi.node.objects.fifo.homes import Homes
+from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.userland.rootfiles import SIZE, pack_name, read_name
 from support.operations import apply_all, transmit
 
@@ -126,11 +126,11 @@ def test_opens_are_counted_once_and_known_to_the_next_daemon(tmp_path: Path) -> 
     async def run() -> None:
         cluster = OneCluster()
         path = tmp_path / "fifos.json"
-        first = Homes(cluster, path)  # type: ignore[arg-type]
+        first = FifoHomes(cluster, path)  # type: ignore[arg-type]
         assert await first.claim(NAME) == first.own
         for number in (10, 11, 11):
             first.enter(NAME, number)
-        second = Homes(cluster, path)  # type: ignore[arg-type]
+        second = FifoHomes(cluster, path)  # type: ignore[arg-type]
         second.enter(NAME, 11)
         assert not second.give_up(NAME)
         second.leave(NAME, 12, 1)
@@ -149,7 +149,7 @@ def test_a_pipe_that_others_use_stays(tmp_path: Path, monkeypatch: pytest.Monkey
 
     async def run() -> None:
         cluster = OneCluster()
-        ours = Homes(cluster, tmp_path / "fifos.json")  # type: ignore[arg-type]
+        ours = FifoHomes(cluster, tmp_path / "fifos.json")  # type: ignore[arg-type]
         await ours.claim(NAME)
         await ours.claim(OTHER)
         ours.is_used = lambda name: name == NAME

@@ -19,17 +19,17 @@ from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Node, NodeState, View
 from ssi.node.objects.ipc.device import Segment
 from ssi.node.objects.ipc.homes import IpcHomes, key_name, range_of
-from ssi.node.objects.ipc.requests import ANY, Kind, end_of
-from ssi.node.objects.ipc.routes import Routes
+from ssi.node.objects.ipc.requests import ANY, IpcKind, end_of
+from ssi.node.objects.ipc.routes import PorterRoutes
 from ssi.node.objects.ipc.tables import merge
 from ssi.node.porter.frames import Kind as FrameKind
 from ssi.node.porter.frames import RouteFlag
 from ssi.node.porter.opened import handle_of
-from ssi.node.porter.snapshots import Snapshot, Snapshots
+from ssi.node.porter.snapshots import ObjectSnapshot, Snapshots
 from support.operations import transmit
 
 ONE, TWO, AGAIN = Home(1, "a"), Home(2, "b"), Home(1, "c")
-KEY = key_name(Kind.QUEUE, -1)
+KEY = key_name(IpcKind.QUEUE, -1)
 
 
 def view_of(*homes: Home) -> View:
@@ -64,7 +64,7 @@ def both() -> tuple[Objects, View]:
 def find(ipc: Objects, identifier: int) -> Home | None:
     """Return where a queue is."""
     cluster: Any = SimpleNamespace(state=dataclasses.replace(State(), objects=ipc))
-    return IpcHomes(cluster).home_of(Kind.QUEUE, identifier)
+    return IpcHomes(cluster).home_of(IpcKind.QUEUE, identifier)
 
 
 def test_an_identifier_determines_the_home(both: tuple[Objects, View]) -> None:
@@ -90,7 +90,7 @@ def test_a_range_belongs_to_one_boot(both: tuple[Objects, View]) -> None:
 
 def test_objects_of_a_dead_node_are_taken_once(both: tuple[Objects, View]) -> None:
     ipc, view = both
-    other = key_name(Kind.SEMAPHORES, 5)
+    other = key_name(IpcKind.SEMAPHORES, 5)
     ipc = do(ipc, view, "claim", ONE, name=other)
     made = {Table.KEY: [KEY], Table.MOVED: ["1-147456"], Table.QUEUE: []}
     payload: Message = {"dead": [ONE], "made": made}
@@ -132,7 +132,7 @@ def test_invalid_operations_are_refused(both: tuple[Objects, View], fields: Mess
         transmit(Claim(Table.KEY, KEY, ONE), **fields).apply(ipc, view)
 
 
-OBJECT = end_of(Kind.QUEUE, 7)
+OBJECT = end_of(IpcKind.QUEUE, 7)
 
 
 def put(directory: Path, version: int, owner: int = 1, number: int = OBJECT) -> None:
@@ -150,7 +150,7 @@ def test_objects_of_others_are_read(tmp_path: Path) -> None:
     [found] = snapshots.list_of(1)
     assert (found.version, found.object, found.name) == (3, OBJECT, b"name")
     assert found.is_whole
-    assert Snapshot.load(found.owner, found.data) == found
+    assert ObjectSnapshot.load(found.owner, found.data) == found
     snapshots.forget(OBJECT)
     assert snapshots.list_of(1) == []
     assert len(snapshots.list_of(2)) == 1
@@ -161,7 +161,7 @@ def test_objects_of_others_are_read(tmp_path: Path) -> None:
 
 def test_invalid_snapshots_are_refused(tmp_path: Path) -> None:
     with pytest.raises(ProtocolError):
-        Snapshot.load(1, b"")
+        ObjectSnapshot.load(1, b"")
     (tmp_path / f"5-{OBJECT:016x}").write_bytes(b"x")
     assert Snapshots(FrameKind.IPC, tmp_path).list_of(1) == []
 
@@ -183,13 +183,13 @@ class FakePorter:
 def test_the_porter_knows_where_objects_are(both: tuple[Objects, View]) -> None:
     ipc, _ = both
     porter = FakePorter()
-    routes = Routes(porter)  # type: ignore[arg-type]
+    routes = PorterRoutes(porter)  # type: ignore[arg-type]
     routes.update(ipc)
     nine, twenty = (handle_of(FrameKind.IPC, end_of(ANY, number)) for number in (9, 20))
     assert porter.routes == {nine: ONE.owner, twenty: TWO.owner}
     moved = {f"1-{9 << 14}": TWO}
     routes.update(Objects({**ipc.homes, Table.RANGE: {"20": TWO}, Table.MOVED: moved}))
-    queue = handle_of(FrameKind.IPC, end_of(Kind.QUEUE, 9 << 14))
+    queue = handle_of(FrameKind.IPC, end_of(IpcKind.QUEUE, 9 << 14))
     assert porter.routes == {queue: TWO.owner, twenty: TWO.owner}
 
 

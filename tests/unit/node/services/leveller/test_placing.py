@@ -12,7 +12,7 @@ from ssi.node.services.leveller.choice import Load
 from ssi.node.services.leveller.loads import Loads
 from ssi.node.services.leveller.measuring import MeasuredProcess
 from ssi.node.services.leveller.placing import count_queue, find_limit
-from ssi.node.services.leveller.programs import Programs
+from ssi.node.services.leveller.programs import ProgramScores
 
 IDLE = Load(0.0, 1, 1.0, 1000, 800)
 OURS, THEIRS = first_pid(1) + 7, first_pid(3) + 7
@@ -98,7 +98,7 @@ def test_an_older_job_counts_with_what_it_really_wants(loads, away, monkeypatch)
     [("s", True), ("l", False), ("lls", False), ("ssssl", False), ("ssslss", True)],
 )
 def test_a_few_short_runs_do_not_outweigh_long_runs(tmp_path, runs, is_light):
-    programs = Programs(tmp_path / "staying")
+    programs = ProgramScores(tmp_path / "staying")
     for run in runs:
         programs.learn(9, light=run == "s")
     assert programs.light == ({9} if is_light else set())

@@ -10,7 +10,7 @@ from ssi.node.cluster.state.mounts import (
     MAX_MOUNTS,
     AddDisk,
     AssignDisks,
-    Disk,
+    FailoverDisk,
     Mount,
     PutMount,
     RemoveMount,
@@ -147,10 +147,10 @@ def test_a_disk_passes_on_only_when_its_holder_is_dead():
     def list_due(state):
         return [node for node in (1, 2, 3) if state.mounts.is_due(state.view, node)]
 
-    disk = Disk(Mount("/dev/sdb", "/data"), (3, 2))
+    disk = FailoverDisk(Mount("/dev/sdb", "/data"), (3, 2))
     state = apply_all(Coming(1, "a", 1.0), Coming(2, "a", 1.0), AddDisk(disk))
     assert list_due(state) == [2]
-    elsewhere = Disk(Mount("/dev/sdb", "/other"), (3, 1))
+    elsewhere = FailoverDisk(Mount("/dev/sdb", "/other"), (3, 1))
     state = change(state, Coming(3, "a", 1.0), AddDisk(disk), AddDisk(elsewhere), AssignDisks())
     (held,) = state.mounts.disks
     assert (held.holder, held.mount.target) == (2, "/data")

@@ -36,8 +36,16 @@ from ssi.node.services.procfs.inodes import (
     system_node,
     system_of,
 )
-from ssi.node.services.procfs.own import Own
-from ssi.node.services.procfs.rows import ListRows, Memory, Report, Row, Rows, mask_stat, split_stat
+from ssi.node.services.procfs.own import OwnProcesses
+from ssi.node.services.procfs.rows import (
+    LastRows,
+    ListRows,
+    Memory,
+    Row,
+    Rows,
+    mask_stat,
+    split_stat,
+)
 from ssi.node.services.procfs.stock import StockTree
 from ssi.node.services.procfs.system import (
     merge_cpuinfo,
@@ -46,7 +54,7 @@ from ssi.node.services.procfs.system import (
     merge_stat,
     shorten_cpuinfo,
 )
-from ssi.node.services.procfs.tree import Tree
+from ssi.node.services.procfs.tree import ProcTree
 from support.children import running
 
 STAT = (
@@ -285,12 +293,14 @@ class Told(Call):
         self.rows += body.rows
 
 
-def own_with(*, hidden: set[int], terminals: dict[int, int]) -> Own:
+def own_with(*, hidden: set[int], terminals: dict[int, int]) -> OwnProcesses:
     places = SimpleNamespace(hidden=hidden, arriving=set(), terminals=terminals)
-    return Own(cast("Any", places))
+    return OwnProcesses(cast("Any", places))
 
 
-async def ask(asked: Own, life: str = "", since: int = 0) -> tuple[dict[int, Row], Report]:
+async def ask(
+    asked: OwnProcesses, life: str = "", since: int = 0
+) -> tuple[dict[int, Row], LastRows]:
     told = Told()
     answer = await asked.answer(ListRows(life, since), told)
     rows = [*told.rows, *answer.rows]
@@ -320,9 +330,9 @@ def test_a_scan_between_the_parts_hides_no_change(monkeypatch: pytest.MonkeyPatc
         asyncio.run(scan(child))
 
 
-@pytest.mark.parametrize("kind", [Tree, StockTree])
+@pytest.mark.parametrize("kind", [ProcTree, StockTree])
 @pytest.mark.parametrize("name", ["²", "01", "0" + "9" * 30])
-def test_other_digits_name_no_process(kind: type[Tree], name: str) -> None:
+def test_other_digits_name_no_process(kind: type[ProcTree], name: str) -> None:
     tree = kind(Mock(), Mock(), Mock(), Mock(), Mock())
     with pytest.raises(FileNotFoundError):
         asyncio.run(tree.answer(fuse.Request(1, fuse.Op.LOOKUP, fuse.ROOT, 0, 0, name.encode())))
@@ -336,7 +346,7 @@ def test_a_silent_node_leaves_a_slow_reader_most_of_its_time(monkeypatch, op) ->
 
     async def collect(node, *_):
         if node == 2:
-            return [], Report(clock.rows, "life", 1, whole=True, gone=[], booted=0.0)
+            return [], LastRows(clock.rows, "life", 1, whole=True, gone=[], booted=0.0)
         clock.now_s += table.SILENT_S
         clock.waited_s += table.SILENT_S
         raise TimeoutError
@@ -344,7 +354,7 @@ def test_a_silent_node_leaves_a_slow_reader_most_of_its_time(monkeypatch, op) ->
     async def read() -> None:
         cluster = Mock(node=1, state=Mock(view=Mock(alive=frozenset({1, 2, 3}))))
         locator = Mock(arriving=(), hidden=[ROW.pid], is_ghost=lambda _: False)
-        tree = Tree(cluster, Mock(collect=collect), locator, Mock(), Mock(notify=AsyncMock()))
+        tree = ProcTree(cluster, Mock(collect=collect), locator, Mock(), Mock(notify=AsyncMock()))
 
         async def look(op, thread):
             clock.now_s += 1 / 3
