@@ -153,17 +153,16 @@ class Arbiter:
         due: list[tuple[int, Order]] = []
         if not self.voters:
             due += self._found()
+        voters = self.voters
         for node, known in sorted(self._nodes.items()):
-            if known.admitted or self.is_unrecorded(node):
+            if known.admitted or known.ring.isdisjoint(voters):
                 continue
-            if known.ring & self.voters and self._is_seen(node):
+            # A ring is old when the ring has broken since: a voter must see the joiner, too.
+            is_seen = any(node in self._nodes[voter].ring for voter in voters)
+            if is_seen and not self.is_unrecorded(node):
                 known.admitted = True
                 due.append((node, Order.ADMIT))
         return due
-
-    def _is_seen(self, node: int) -> bool:
-        # A ring is old when the ring has broken since: the voter must see the joiner, too.
-        return any(node in self._nodes[voter].ring for voter in self.voters)
 
     def _found(self) -> list[tuple[int, Order]]:
         # A node admitted before its founder died may be about to mount, and comes first. Then the
