@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from collections.abc import Iterable
 from typing import Self
 
 from ssi.common.addresses import is_ipv6
@@ -73,3 +74,8 @@ def parse_published(text: str) -> tuple[int, Published]:
             f"{text!r}: a node's own address has no UDP ports here", hint=f"write {port}@cluster"
         )
     return node, published
+
+
+def select_published(texts: Iterable[str], target: int) -> list[Published]:
+    """Return the ports that the options `texts` lead to one node, or to CLUSTER."""
+    return [port for at, port in map(parse_published, texts) if at == target]

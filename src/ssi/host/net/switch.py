@@ -104,7 +104,7 @@ class Switch:
         self._ports: set[Port] = set()
         self._faults = dict.fromkeys(Network, Faults())
         self._drafting = asyncio.Lock()
-        self.apart: set[int] = set()
+        self._apart: set[int] = set()
         """The nodes that reach no other node, whatever the faults."""
         self.followers: list[Callable[[Faults, Network], Awaitable[None]]] = []
         """Each gives the faults to the switch of a far host."""
@@ -216,22 +216,16 @@ class Switch:
         async with self._drafting:
             faults = self._faults[network]
             if network is Network.INTERCONNECT:
-                sides = [group - self.apart for group in faults.groups]
-                groups = *filter(None, sides), *(frozenset({node}) for node in self.apart)
+                sides = [group - self._apart for group in faults.groups]
+                groups = *filter(None, sides), *(frozenset({node}) for node in self._apart)
                 faults = Faults(groups, faults.links)
             senders = *self.followers, self._send_faults
             await asyncio.gather(*(send(faults, network) for send in senders))
 
-    @contextlib.asynccontextmanager
-    async def keeping_apart(self, nodes: Collection[int]) -> AsyncIterator[None]:
-        """Cut each of `nodes` off during the block."""
-        self.apart.update(nodes)
-        try:
-            await self.repeat_faults()
-            yield
-        finally:
-            self.apart.difference_update(nodes)
-            await self.repeat_faults()
+    async def keep_apart(self, nodes: Collection[int]) -> None:
+        """Cut off each of `nodes`, and no other node."""
+        self._apart = set(nodes)
+        await self.repeat_faults()
 
     async def _send_faults(self, faults: Faults, network: Network) -> None:
         nowhere = Port(PortKind.NODE, 0)

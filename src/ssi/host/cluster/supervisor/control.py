@@ -38,14 +38,18 @@ from ssi.host.cluster.requests import (
     Steer,
     Stop,
 )
+from ssi.host.cluster.supervisor import status
+from ssi.host.cluster.supervisor.decisions.machine import on_faults
+from ssi.host.cluster.supervisor.decisions.starting import StartCancelled
 from ssi.host.cluster.supervisor.owner import Owner
 from ssi.host.cluster.supervisor.pausing import USER
+from ssi.host.cluster.supervisor.publishing import Publishing
 from ssi.host.cluster.supervisor.sessions import run_console
 from ssi.host.cluster.supervisor.streamline import send_loss, send_packet_notice
 from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.cluster.supervisor.testbed import TestBed
 from ssi.host.net.faults import Faults, render_faults
-from ssi.host.net.published import Published
+from ssi.host.net.published import CLUSTER, Published, select_published
 
 Answer = dict[str, Any]
 
@@ -69,8 +73,10 @@ class _Requester(Value):
 class Control:
     """Serves requests to one supervisor."""
 
-    def __init__(self, supervisor: Supervisor) -> None:
+    def __init__(self, supervisor: Supervisor, publishing: Publishing) -> None:
         self._supervisor = supervisor
+        self._state = supervisor.state
+        self._publishing = publishing
         self._started = time.time()
         # `ssi start` may have died before sending its request.
         self._deadline = asyncio.get_running_loop().call_later(BEGIN_S, supervisor.finished.set)
@@ -113,13 +119,14 @@ class Control:
             _check_peer(writer.get_extra_info("socket"))
             request = await line.receive()
             if request is not None:
-                await self._answer(line, request)
+                await self.answer(line, request)
         except SsiError as error:
             await line.send(wire.error_message(error))
         finally:
             await line.close()
 
-    async def _answer(self, line: Line, request: Message) -> None:
+    async def answer(self, line: Line, request: Message) -> None:
+        """Carry out a request, and send the answer; raises SsiError."""
         name = wire.get_text(request, Request.TAG)
         if not self._requests.handles(request):
             raise ProtocolError(f"unknown request {name!r:.40}")
@@ -161,17 +168,18 @@ class Control:
         if request.ssh_agent:
             os.environ["SSH_AUTH_SOCK"] = request.ssh_agent
         hosts = dict.fromkeys(request.nodes, request.host) if isinstance(request, AddOn) else {}
-        for node, member in self._supervisor.members.items():
-            if hosts.get(node, member.host) != member.host:
+        for node, live in self._supervisor.nodes.items():
+            if hosts.get(node, live.host) != live.host:
                 raise SsiError(
-                    f"node{node} is up on {member.host}",
+                    f"node{node} is up on {live.host}",
                     hint=f"first say `ssi stop {self._supervisor.spec.id} {node}`",
                 )
         return await self._boot(request.nodes, hosts, line)
 
     async def _boot(self, nodes: Sequence[int], hosts: Mapping[int, str], line: Line) -> Answer:
         """Start nodes while the client waits; kill these nodes if the client goes (Ctrl-C)."""
-        new = sorted(set(nodes) - self._supervisor.members.keys())
+        supervisor = self._supervisor
+        new = sorted(set(nodes) - supervisor.nodes.keys())
         passed = dict.fromkeys(STEPS, 0)
 
         def report(node: int, phase: str) -> None:
@@ -181,34 +189,35 @@ class Control:
                     _send_notice(line, f"{passed[phase]} of {len(new)} nodes {STEPS[phase]}")
             line.post({"is": "phase", "node": node, "phase": phase})
 
-        async def start() -> list[int]:
-            wanted = {node: hosts.get(node) or self._supervisor.hosts.name_of(node) for node in new}
-            await self._supervisor.hosts.prepare(wanted, partial(_send_notice, line))
-            if self._supervisor.members:
-                self._supervisor.grow(new)
-            return await self._supervisor.start(new, report)
-
-        booting = asyncio.create_task(start())
+        wanted = {node: hosts.get(node) or supervisor.hosts.name_of(node) for node in new}
+        preparing = asyncio.create_task(
+            supervisor.hosts.prepare(wanted, partial(_send_notice, line))
+        )
         leaving = asyncio.create_task(line.receive())
+        leaving.add_done_callback(lambda _: preparing.cancel())
+        failed: list[int] | None = None
+        supervisor.lines.watchers.append(report)
         try:
-            await asyncio.wait({booting, leaving}, return_when=asyncio.FIRST_COMPLETED)
-            booting.cancel()
-            await asyncio.wait({booting})
-            failed = [] if booting.cancelled() else booting.result()
+            await asyncio.wait({preparing})
+            if not preparing.cancelled():
+                preparing.result()
+                with contextlib.suppress(StartCancelled):
+                    failed = await supervisor.start(new, leaving)
         finally:
+            supervisor.lines.watchers.remove(report)
             leaving.cancel()
         return {
-            "nodes": [node for node in new if node not in failed],
-            "failed": failed,
-            "cancelled": booting.cancelled(),
-            "notes": self._supervisor.notes,
+            "nodes": sorted(set(new).difference(failed or [])),
+            "failed": failed or [],
+            "cancelled": failed is None,
+            "notes": supervisor.hosts.notes,
         }
 
     async def _start(self, request: Start, line: Line) -> Answer:
         started = False
         self._deadline.cancel()
         try:
-            await self._supervisor.open_address()
+            await self._publishing.open(select_published(self._state.spec.publish, CLUSTER))
             answer = await self._boot(request.nodes, request.hosts or {}, line)
             started = not answer["cancelled"]
             return answer
@@ -223,9 +232,9 @@ class Control:
             if not self._supervisor.losses.pop(node, None):
                 self._supervisor.find(node)
         await self._supervisor.crash(request.nodes)
-        if waits := self._supervisor.explain_unserved():
+        if waits := status.explain_unserved(self._state):
             self.notify(waits)
-        if not self._supervisor.members and not request.stays:
+        if not self._supervisor.nodes and not request.stays:
             self._supervisor.finished.set()
         return {"nodes": sorted(request.nodes), "ends": self._supervisor.finished.is_set()}
 
@@ -239,8 +248,8 @@ class Control:
 
     async def _disown(self, _: Disown, __: Line) -> Answer:
         self.owner.forget()
-        for member in self._supervisor.members.values():
-            member.streams.spare()
+        for live in self._supervisor.nodes.values():
+            live.streams.spare()
         return {}
 
     async def _discard(self, _: Discard, __: Line) -> Answer:
@@ -248,18 +257,15 @@ class Control:
         return {}
 
     async def _status(self, _: Status, __: Line) -> Answer:
-        members = sorted(self._supervisor.members.items())
+        nodes = sorted(self._supervisor.nodes.items())
         full_disk = explain_full_disk(self._supervisor.place.state)
         return {
             "id": self._supervisor.spec.id,
             "started": self._started,
             "owner": self.owner.pid,
             "paused": self._supervisor.pausing.explain(),
-            "nodes": [
-                {**m.row(), "trouble": self._supervisor.explain_trouble(m) or full_disk}
-                for _, m in members
-            ],
-            "published": self._supervisor.list_published(),
+            "nodes": [status.render_row(self._state, live, full_disk) for _, live in nodes],
+            "published": status.list_published(self._state, self._publishing.ports),
             "lost": [loss for _, loss in sorted(self._supervisor.losses.items())],
         }
 
@@ -282,15 +288,13 @@ class Control:
                 await line.send(sent := facts)
 
     def _list_facts(self) -> Message:
-        members, faults = self._supervisor.members, self._supervisor.faults
+        nodes, faults = self._supervisor.nodes, self._state.faults
         injected = self._testbed.injected
         lost = {node: loss.why for node, loss in self._supervisor.losses.items()}
-        troubles = {
-            node: self._supervisor.explain_trouble(member) for node, member in members.items()
-        }
+        troubles = {node: status.explain_trouble(self._state, live) for node, live in nodes.items()}
         of_interconnect = render_faults(faults) if faults != Faults() else []
         return {
-            "phases": {node: member.phase for node, member in members.items()},
+            "phases": {node: live.member.stage.shown for node, live in nodes.items()},
             "troubles": lost | {node: trouble for node, trouble in troubles.items() if trouble},
             "faults": [*of_interconnect, *injected.render()],
             "networks": {"interconnect": faults.to_json(), "test": injected.network.to_json()},
@@ -301,13 +305,13 @@ class Control:
     async def _exec(self, request: Exec, line: Line) -> None:
         """Run a command. Behind the request both sides send packets."""
         try:
-            member = self._supervisor.find(request.node)
+            live = self._supervisor.find(request.node)
         except NodeLost as error:
             send_loss(line, error)
         else:
             if paused := self._supervisor.pausing.explain():
                 send_packet_notice(line, f"the command waits: the cluster is {paused}")
-            await member.streams.run(line)
+            await live.streams.run(line)
 
     async def _console(self, request: Attach, line: Line) -> Answer:
         answer = await run_console(self._supervisor, request, line)
@@ -318,14 +322,15 @@ class Control:
 
     async def _net(self, request: Net, _: Line) -> Answer:
         if request.faults is not None:
-            await self._supervisor.apply_faults(Faults.from_json(request.faults))
-        return {"faults": self._supervisor.faults.to_json()}
+            faults = Faults.from_json(request.faults)
+            await self._supervisor.switch.apply(faults)
+            self._supervisor.apply(on_faults, faults)
+        return {"faults": self._state.faults.to_json()}
 
     async def _publish(self, request: Publish, _: Line) -> Answer:
         ports = [Published.from_text(text) for text in request.ports]
-        publishing = self._supervisor.publishing
-        await (publishing.remove if request.remove else publishing.add)(ports)
-        return {"published": self._supervisor.list_published()}
+        await (self._publishing.remove if request.remove else self._publishing.add)(ports)
+        return {"published": status.list_published(self._state, self._publishing.ports)}
 
 
 def _send_notice(line: Line, text: str) -> None:

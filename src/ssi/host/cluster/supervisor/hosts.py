@@ -9,20 +9,26 @@ import contextlib
 import itertools
 import os
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.half import STORAGE_NODES
+from ssi.common.nodes import FEW
 from ssi.host.build.virtiofsd import virtiofsd_argv
 from ssi.host.capacity import check_room
 from ssi.host.cluster.disks.images import HeldImage
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+from ssi.host.cluster.supervisor.chores import attempt, keep_running
 from ssi.host.disk import PRIVATE, make_blank, make_ext4
 from ssi.host.far.link import FarHost, Files, read_files
 from ssi.host.far.messages import Boot
 from ssi.host.far.placement import MAIN, parse_host
+from ssi.host.net.published import select_published
 from ssi.host.net.switch import Switch
+from ssi.host.net.uplink import NoUplink, uplink_of_node, uplinked, uplinked_on_demand
+from ssi.host.uml.backtrace import log_backtrace
 from ssi.host.uml.cmdline import NodeSpec
 from ssi.host.uml.cpus import Cpus
 from ssi.host.uml.node import VirtualNode, run_node
@@ -48,13 +54,15 @@ class Hosts:
         self._switch = switch
         self._group = group
         self._root = root
-        self.kernel = HeldImage(spec.kernel, self._place.state / "linux")
+        self._kernel = HeldImage(spec.kernel, self._place.state / "linux")
         self._ramdisk = HeldImage(spec.ramdisk, self._place.state / "ramdisk")
-        self.token_ms = spec.token_ms
+        self.notes: list[str] = []
+        """Notes on missing features, for the user who starts the cluster."""
         self._cpus = Cpus(spec.cpus)
-        self.pauses = Pauses()
+        self._pauses = Pauses()
+        self.read_clock = self._pauses.read_clock
         self._volumes = sorted(map(parse_volume, spec.volumes), key=lambda volume: volume.target)
-        self._tasks = [group.create_task(self._cpus.watch())]
+        self._tasks = [group.create_task(keep_running("the choice of CPUs", self._cpus.watch))]
         self._runs = itertools.count(1)
         self._running: set[int] = set()
         self._names: dict[int, str] = {}
@@ -66,7 +74,7 @@ class Hosts:
         """End all links."""
         for task in self._tasks:
             task.cancel()
-        self.kernel.close()
+        self._kernel.close()
         self._ramdisk.close()
 
     def name_of(self, node: int) -> str:
@@ -91,11 +99,11 @@ class Hosts:
         """Stop these kernels, all far ones and their clocks; raises SsiError."""
         guarded = self._spec.guarded
         far = (host.set_paused(paused=True, guarded=guarded) for host in self._far.values())
-        await asyncio.gather(*far, self.pauses.begin(near_kernels, guarded=guarded))
+        await asyncio.gather(*far, self._pauses.begin(near_kernels, guarded=guarded))
 
     async def resume(self) -> None:
         """Let all kernels go on."""
-        self.pauses.end()
+        self._pauses.end()
         guarded = self._spec.guarded
         await asyncio.gather(
             *(host.set_paused(paused=False, guarded=guarded) for host in self._far.values())
@@ -114,7 +122,7 @@ class Hosts:
         if counts:
             try:
                 files = await asyncio.to_thread(
-                    read_files, linux=self.kernel.find(), ramdisk=self._ramdisk.find()
+                    read_files, linux=self._kernel.find(), ramdisk=self._ramdisk.find()
                 )
             except OSError as error:
                 raise SsiError(f"{error.filename}: {error.strerror}") from error
@@ -134,23 +142,44 @@ class Hosts:
         self._images[name] = list(files)
 
     @contextlib.asynccontextmanager
-    async def run_node(self, node: int) -> AsyncIterator[VirtualNode]:
+    async def run_node(self, node: int, token_ms: int) -> AsyncIterator[VirtualNode]:
         """Run a node during the block; afterwards no frame of the node passes the switch."""
-        if node in self._running:
-            raise SsiError(f"node{node} is being started already")
         for log in (self._place.console_log(node), self._place.uml_log(node)):
             log.unlink(missing_ok=True)
         run = self._run_near if self.name_of(node) == MAIN else self._run_far
+        umid = f"n{node}-{os.getpid()}-{next(self._runs)}"
         self._running.add(node)
         try:
-            async with run(node, f"n{node}-{os.getpid()}-{next(self._runs)}") as virtual:
+            async with run(node, umid, token_ms) as virtual, self._uplinked(node):
                 yield virtual
+            if virtual.panic:
+                console = virtual.console.past.decode(errors="replace")
+                chore = partial(log_backtrace, node, console, self._kernel.find())
+                self._group.create_task(attempt(f"the backtrace of node{node}", chore))
         finally:
             await self._switch.detach(node)
             self._running.remove(node)
 
     @contextlib.asynccontextmanager
-    async def _run_near(self, node: int, umid: str) -> AsyncIterator[VirtualNode]:
+    async def _uplinked(self, node: int) -> AsyncIterator[None]:
+        """Give `node` its uplink, or note why it has none; raises PortTaken."""
+        uplink, published = uplink_of_node(node), select_published(self._spec.publish, node)
+        async with contextlib.AsyncExitStack() as stack:
+            try:
+                # Most nodes of a large cluster never need their passt.
+                if node > FEW and not published:
+                    await stack.enter_async_context(uplinked_on_demand(self._switch, uplink))
+                else:
+                    await stack.enter_async_context(uplinked(self._switch, uplink, published))
+            except NoUplink as error:
+                if published:
+                    raise
+                if str(error) not in self.notes:
+                    self.notes.append(str(error))
+            yield
+
+    @contextlib.asynccontextmanager
+    async def _run_near(self, node: int, umid: str, token_ms: int) -> AsyncIterator[VirtualNode]:
         cluster, place = self._spec, self._place
         make_blank(place.swap(node), cluster.swap_mib << 20)
         place.swap(node).chmod(PRIVATE)
@@ -161,7 +190,7 @@ class Hosts:
         async with self._serving_volumes(node, umid) as devices:
             spec = NodeSpec(
                 node=node,
-                kernel=self.kernel.find(),
+                kernel=self._kernel.find(),
                 ramdisk=self._ramdisk.find(),
                 root=self.disk_of(node),
                 swap=place.swap(node),
@@ -171,9 +200,9 @@ class Hosts:
                 guarded=cluster.guarded,
                 cpus=cluster.cpus,
                 turns=self._cpus.turns,
-                pauses=self.pauses.file,
+                pauses=self._pauses.file,
                 data=data,
-                extra=(*self._list_parameters(node), *devices.values()),
+                extra=(*self._list_parameters(node, token_ms), *devices.values()),
             )
             async with run_node(
                 spec,
@@ -200,7 +229,7 @@ class Hosts:
             yield dict(devices)
 
     @contextlib.asynccontextmanager
-    async def _run_far(self, node: int, umid: str) -> AsyncIterator[VirtualNode]:
+    async def _run_far(self, node: int, umid: str, token_ms: int) -> AsyncIterator[VirtualNode]:
         cluster, place, host = self._spec, self._place, self._far[self.name_of(node)]
         if host.loss or not host.cpus:
             raise SsiError(f"node{node} cannot be started: its host {host.name} was lost")
@@ -214,15 +243,15 @@ class Hosts:
             umid,
             cluster.guarded,
             cluster.cpus,
-            tuple(self._list_parameters(node)),
+            tuple(self._list_parameters(node, token_ms)),
         )
         await self._switch.route(node, host.trunk)
         async with host.run_node(order, place.console_log(node), place.uml_log(node)) as virtual:
             yield virtual
 
-    def _list_parameters(self, node: int) -> Iterator[str]:
+    def _list_parameters(self, node: int, token_ms: int) -> Iterator[str]:
         """Yield the cluster's parameters for the nodes' kernel command lines."""
-        yield f"ssi.token_ms={self.token_ms}"
+        yield f"ssi.token_ms={token_ms}"
         if self._spec.disks > 1:
             yield "ssi.root=mirror"
             if node in STORAGE_NODES:

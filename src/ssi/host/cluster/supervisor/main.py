@@ -7,44 +7,64 @@ import asyncio
 import dataclasses
 import logging
 import signal
+from collections.abc import Container
 from functools import partial
 
-from ssi.common.hostmessages import Log
+from ssi.common.hostmessages import Director, Log
 from ssi.common.logline import HOST, LineFormatter
 from ssi.host.capacity import raise_file_limit
 from ssi.host.cluster.disks.space import watch_disk_space
 from ssi.host.cluster.history import append_log
+from ssi.host.cluster.key import read_key
 from ssi.host.cluster.spec import ABANDONED, ClusterPlace, ClusterSpec
+from ssi.host.cluster.supervisor.chores import keep_running
 from ssi.host.cluster.supervisor.control import Control
-from ssi.host.cluster.supervisor.member import Member
+from ssi.host.cluster.supervisor.hosts import Hosts
+from ssi.host.cluster.supervisor.livenode import LiveNode
+from ssi.host.cluster.supervisor.publishing import Publishing
 from ssi.host.cluster.supervisor.supervisor import Supervisor
-from ssi.host.net.switch import Switch
+from ssi.host.net.switch import PortKind, Switch
 from ssi.host.uml.process import become_subreaper
 
 logger = logging.getLogger(__name__)
 
 
-def _log(place: ClusterPlace, log: Log, member: Member) -> None:
+def _log(place: ClusterPlace, log: Log, node: LiveNode) -> None:
     """Keep a node's line, in order with the others' even if its clock is skewed."""
-    time_us = max(0, log.time - round(member.faults.skew_s * 1e6))
-    append_log(place, member.number, dataclasses.replace(log, time=time_us))
+    time_us = max(0, log.time - round(node.faults.skew_s * 1e6))
+    append_log(place, node.number, dataclasses.replace(log, time=time_us))
+
+
+async def _watch_switch(switch: Switch, nodes: Container[int]) -> None:
+    """Raise SwitchLost, which ends the cluster, when the switch ends."""
+    while True:
+        port = await switch.wait_closed()
+        if port.kind is PortKind.UPLINK and port.node in nodes:
+            logger.warning("node%d has lost its way out: passt has ended", port.node)
 
 
 async def _run(place: ClusterPlace, ready: int, root: int) -> int:
     spec = ClusterSpec.from_json(place.spec.read_text())
     async with Switch.running() as switch, asyncio.TaskGroup() as group:
-        supervisor = Supervisor(spec, switch, group, root)
-        supervisor.dispatcher.on(Log, partial(_log, place))
-        control = Control(supervisor)
+        key = read_key(place)
+        hosts = Hosts(spec, switch, group, root)
+        publishing = Publishing(switch, spec.addresses, group)
+        supervisor = Supervisor(spec, key, hosts, switch, group)
+        supervisor.lines.chores.on(Log, partial(_log, place))
+        supervisor.lines.chores.on(
+            Director, lambda said, node: publishing.direct(node.number, said)
+        )
+        control = Control(supervisor, publishing)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, supervisor.finished.set)
+        watch_space = partial(watch_disk_space, place.state, control.notify)
         watching = [
-            group.create_task(supervisor.watch_switch()),
-            group.create_task(watch_disk_space(place.state, control.notify)),
+            group.create_task(_watch_switch(switch, supervisor.nodes)),
+            group.create_task(keep_running("the watch of the free space", watch_space)),
         ]
         await control.serve(ready)
-        await supervisor.crash(list(supervisor.members))
-        await supervisor.publishing.close()
-        supervisor.hosts.close()
+        await supervisor.switch_off()
+        await publishing.close()
+        hosts.close()
         for task in watching:
             task.cancel()
     return ABANDONED if control.owner.is_abandoned else 0

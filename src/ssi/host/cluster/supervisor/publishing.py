@@ -9,9 +9,11 @@ import logging
 import socket
 from collections.abc import Collection, Sequence
 
-from ssi.common.addresses import is_ipv6
+from ssi.common.addresses import is_cluster_address, is_ipv6
 from ssi.common.errors import SsiError
+from ssi.common.hostmessages import Director
 from ssi.common.nodes import MAX_NODE
+from ssi.host.cluster.supervisor.chores import attempt
 from ssi.host.net.published import TCP, Published
 from ssi.host.net.switch import Switch
 from ssi.host.net.uplink import Uplink, uplink_of_cluster, uplinked
@@ -50,6 +52,16 @@ class Publishing:
         """Give the cluster's addresses uplinks, and publish `ports`."""
         await self.serve([])
         await self.add(ports)
+
+    def direct(self, node: int, director: Director) -> None:
+        """Make `node` the director for the cluster addresses that it names."""
+        named = self._initial[:1] if director.addresses is None else director.addresses
+        addresses = [address for address in named if is_cluster_address(address)]
+        logger.info("node%d receives for %s", node, ", ".join(addresses))
+        self._group.create_task(
+            attempt("the change of director", lambda: self._switch.direct(node))
+        )
+        self._group.create_task(attempt("the change of addresses", lambda: self.serve(addresses)))
 
     async def serve(self, others: Collection[str]) -> None:
         """Give the addresses `others` uplinks, besides the initial addresses."""
@@ -179,12 +191,12 @@ class Publishing:
                         ready.set_result(None)
                     await passt.wait()
                 logger.warning("%s: passt has ended, and is started again", name)
-            except (OSError, SsiError) as error:
+            except Exception as error:  # no uplink is worth the cluster
                 if not ready.done():
                     ready.set_exception(
-                        SsiError(f"passt cannot be started: {error}")
-                        if isinstance(error, OSError)
-                        else error
+                        error
+                        if isinstance(error, SsiError)
+                        else SsiError(f"passt cannot be started: {error}")
                     )
                     return
                 logger.warning("%s: %s; trying again", name, error)

@@ -9,15 +9,15 @@ from typing import Any
 from ssi.common.hostmessages import ConsoleSize
 from ssi.common.line import Line
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
+from ssi.host.cluster.supervisor.decisions.member import Dead
 from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.uml.console import BEHIND
 
 
 async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> dict[str, Any]:
     """Connect `client` with a node's console until the client leaves or the node dies."""
-    node = request.node
-    member = supervisor.find(node)
-    console = member.virtual.console
+    node = supervisor.find(request.node)
+    console = node.virtual.console
     behind = 0
 
     def show(data: bytes) -> None:
@@ -32,7 +32,7 @@ async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> 
             if typed := ConsoleInput.match(message):
                 console.type(typed.data)
             elif size := ConsoleSize.match(message):
-                member.virtual.line.post(size)
+                node.virtual.line.post(size)
             elif seen := ConsoleSeen.match(message):
                 behind = max(0, behind - seen.bytes)
 
@@ -40,14 +40,13 @@ async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> 
         show(console.past)
     console.watchers.add(show)
     listening = asyncio.create_task(listen())
-    lost = asyncio.create_task(
-        supervisor.changes.wait_for(lambda: supervisor.members.get(node) is not member)
-    )
+    lost = asyncio.create_task(supervisor.changes.wait_for(lambda: node.member.is_gone))
     try:
         await asyncio.wait({listening, lost}, return_when=asyncio.FIRST_COMPLETED)
         if listening.done():
             listening.result()  # a malformed message is no detach
-        return {"lost": lost.done(), "reboots": member.going == "reboot"}
+        phase = node.member.phase
+        return {"lost": lost.done(), "reboots": isinstance(phase, Dead) and phase.reboots}
     finally:
         console.watchers.discard(show)
         listening.cancel()

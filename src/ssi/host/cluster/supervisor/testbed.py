@@ -16,7 +16,7 @@ from ssi.common.tagged import Dispatcher, Tagged
 from ssi.common.wire import Message
 from ssi.host.cluster.faults import Injected, find_node
 from ssi.host.cluster.requests import Fault, Pause, Steer, Tasks
-from ssi.host.cluster.supervisor.member import Member
+from ssi.host.cluster.supervisor.livenode import LiveNode
 from ssi.host.cluster.supervisor.pausing import DEBUGGER, SNAPSHOT, USER
 from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.net.faults import Faults
@@ -38,14 +38,14 @@ class TestBed:
         self._supervisor = supervisor
         self._pausing = supervisor.pausing
         self._network = Faults()
-        self._given: list[tuple[str | None, Sequence[str], Member | None]] = []
+        self._given: list[tuple[str | None, Sequence[str], LiveNode | None]] = []
         """The commands since the last healing, each with its block and the boot that it is for."""
         self._injecting = asyncio.Lock()
         self._serials = itertools.count(1)
         self._replies: dict[tuple[int, int], Reply | None] = {}
         """By node and serial number; None while the reply is awaited."""
         self._steerer = ""
-        supervisor.dispatcher.on(Reply, self._on_reply)
+        supervisor.lines.chores.on(Reply, self._on_reply)
         requests.on(Fault, self._fault)
         requests.on(Pause, self._pause)
         requests.on(Steer, self._steer)
@@ -54,29 +54,29 @@ class TestBed:
     @property
     def injected(self) -> Injected:
         """The faults in force. A node's own faults end with its boot."""
-        members = self._supervisor.members.values()
-        nodes = {one.number: one.faults for one in members if one.faults != NodeFaults()}
+        living = self._supervisor.nodes.values()
+        nodes = {one.number: one.faults for one in living if one.faults != NodeFaults()}
         return Injected(self._network, nodes)
 
-    def _on_reply(self, reply: Reply, member: Member) -> None:
-        if (member.number, reply.serial) in self._replies:
-            self._replies[member.number, reply.serial] = reply
+    def _on_reply(self, reply: Reply, live: LiveNode) -> None:
+        if (live.number, reply.serial) in self._replies:
+            self._replies[live.number, reply.serial] = reply
             self._supervisor.changes.notify()
 
-    async def _order(self, member: Member, make: Callable[[int], Tagged], timeout_s: float) -> str:
+    async def _order(self, live: LiveNode, make: Callable[[int], Tagged], timeout_s: float) -> str:
         """Send a node the order that `make` returns for a serial number; return the reply."""
         self._pausing.refuse(unless=SNAPSHOT)
-        supervisor, node, serial = self._supervisor, member.number, next(self._serials)
+        supervisor, node, serial = self._supervisor, live.number, next(self._serials)
         self._replies[node, serial] = None
-        member.virtual.line.post(make(serial))
+        live.virtual.line.post(make(serial))
         await supervisor.changes.wait_within(
-            timeout_s, lambda: bool(self._replies[node, serial]) or not supervisor.is_alive(member)
+            timeout_s, lambda: bool(self._replies[node, serial]) or live.member.is_gone
         )
         if reply := self._replies.pop((node, serial)):
             if reply.failed:
                 raise SsiError(f"node{node}: {reply.text}")
             return reply.text
-        if not supervisor.is_alive(member):
+        if live.member.is_gone:
             raise NodeLost(f"node{node} was lost during the request")
         raise TimedOut(
             f"node{node}: ssid has not answered in {timeout_s:.0f} s",
@@ -99,11 +99,11 @@ class TestBed:
         return {"network": now.network.to_json(), "nodes": now.nodes, "faults": [*now.render()]}
 
     async def _obey(self, request: Fault) -> None:
-        members, old = self._supervisor.members, self.injected
+        living, old = self._supervisor.nodes, self.injected
         given = [
-            (block, words, member)
-            for block, words, member in self._given
-            if (not block or block != request.block) and members.get(find_node(words)) is member
+            (block, words, live)
+            for block, words, live in self._given
+            if (not block or block != request.block) and living.get(find_node(words)) is live
         ]
         earlier = [["heal"], *(words for _, words, _ in given)] if request.block else []
         await self._inject(
@@ -112,36 +112,37 @@ class TestBed:
         for words in request.commands:
             if list(words) == ["heal"] and not request.block:
                 given.clear()
-            given.append((request.block, words, members.get(find_node(words))))
+            given.append((request.block, words, living.get(find_node(words))))
         self._given = given
 
     async def _inject(self, old: Injected, new: Injected) -> None:
         supervisor = self._supervisor
         changed = [supervisor.find(n) for n in {*old.nodes, *new.nodes} if old.of(n) != new.of(n)]
-        for member in changed:
-            faults = new.of(member.number)
+        for live in changed:
+            faults = new.of(live.number)
             if (faults.disk_fails or faults.disk_delay_ms) and not supervisor.spec.data_mib:
                 raise SsiError("the nodes have no data disks", hint="ssi start --data 1G")
-            if faults != NodeFaults() and not member.ready:
-                raise Busy(f"node{member.number} boots or leaves")
+            if faults != NodeFaults() and not live.member.is_ready:
+                raise Busy(f"node{live.number} boots or leaves")
         if new.network != old.network:
             await supervisor.switch.apply(new.network, Network.TEST)
             self._network = new.network
-        for member in changed:
-            before, member.faults = member.faults, new.of(member.number)
+        for live in changed:
+            before, live.faults = live.faults, new.of(live.number)
             try:
-                await self._order(member, functools.partial(Inject, faults=member.faults), INJECT_S)
+                await self._order(live, functools.partial(Inject, faults=live.faults), INJECT_S)
             except TimedOut:
                 raise  # the node may still obey
             except SsiError:
-                member.faults = before
+                live.faults = before
                 raise
 
     def _check_calm(self) -> None:
         """Raise Busy if a pause would break a deadline of the host, or disturb another client."""
         if self._steerer:
             raise Busy(f"{self._steerer} is at work on the cluster")
-        if self._supervisor.is_changing:
+        state = self._supervisor.state
+        if state.starts or not all(member.is_ready for member in state.members.values()):
             raise Busy("a node boots or leaves", hint="try again in a moment")
 
     async def _pause(self, request: Pause, _: Line) -> Message:

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from ssi.host.cluster.supervisor.health import Health
-from ssi.host.cluster.supervisor.member import explain_panic
+from ssi.host.cluster.supervisor.livenode import explain_panic
 
 
 def test_silence_counts_only_for_a_daemon_that_has_reported() -> None:

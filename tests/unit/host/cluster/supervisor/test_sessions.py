@@ -15,19 +15,19 @@ from ssi.host.uml.console import BEHIND
 
 
 def test_output_resumes_when_a_slow_client_has_caught_up() -> None:
-    member = Mock()
-    member.virtual.console.watchers = set()
+    node = Mock(member=Mock(is_gone=False))
+    node.virtual.console.watchers = set()
     shown: list[ConsoleOutput] = []
 
     async def read_late() -> AsyncIterator[Message]:
-        (show,) = member.virtual.console.watchers
+        (show,) = node.virtual.console.watchers
         for _ in range(3 * BEHIND // 4096):
             show(bytes(4096))
         assert sum(len(output.data) for output in shown) == BEHIND
         yield ConsoleSeen(BEHIND).dump()
         show(b"later")
 
-    supervisor = Mock(find=lambda _: member, members={1: member}, changes=Changes())
+    supervisor = Mock(find=lambda _: node, changes=Changes())
     client = Mock(post=shown.append, messages=read_late)
     asyncio.run(run_console(supervisor, Attach(1, past=False), client))
     assert shown[-1].data == b"later"

@@ -28,17 +28,12 @@ class Decision(Value):
 class Suspects:
     """The reports of the nodes that look for a new ring."""
 
-    def __init__(self, arbiter: Arbiter, token_ms: int) -> None:
+    def __init__(self, arbiter: Arbiter) -> None:
         self._arbiter = arbiter
-        self.token_ms = token_ms
         self._heard: dict[int, frozenset[int]] = {}
         self._spoke_s: dict[int, float] = {}
         self._silences: dict[int, dict[int, Silence]] = {}
         """By witness, and by the node that the witness misses."""
-
-    @property
-    def _running_s(self) -> float:
-        return totem.allow_running_s(self.token_ms)
 
     def forget(self, witness: int) -> None:
         """Drop the reports of a node that has a new ring, or has ended."""
@@ -46,7 +41,12 @@ class Suspects:
             reports.pop(witness, None)
 
     def report(
-        self, witness: int, heard: frozenset[int], silent: Mapping[int, Activity], now_s: float
+        self,
+        witness: int,
+        heard: frozenset[int],
+        silent: Mapping[int, Activity],
+        now_s: float,
+        token_ms: int,
     ) -> list[Decision]:
         """Take a report, with a sample of each silent member of the witness's ring.
 
@@ -60,7 +60,7 @@ class Suspects:
         }
         decisions = []
         for node, silence in sorted(self._silences[witness].items()):
-            if decision := self._decide(witness, node, silence):
+            if decision := self._decide(witness, node, silence, token_ms):
                 decisions.append(decision)
                 if decision.why:
                     self._arbiter.condemned(decision.node)
@@ -79,13 +79,14 @@ class Suspects:
         could_run = has_spoken or activity.doing is Doing.IDLE
         return silence.extend(now_s, activity.cpu_s, could_run=could_run)
 
-    def _decide(self, witness: int, node: int, silence: Silence) -> Decision | None:
-        is_overdue = silence.waited_s >= totem.allow_waiting_s(self.token_ms)
-        if not (is_overdue or silence.ran_s >= self._running_s):
+    def _decide(self, witness: int, node: int, silence: Silence, token_ms: int) -> Decision | None:
+        running_s = totem.allow_running_s(token_ms)
+        is_overdue = silence.waited_s >= totem.allow_waiting_s(token_ms)
+        if not (is_overdue or silence.ran_s >= running_s):
             return None
         if not (self._arbiter.has_locks(witness) and self._arbiter.is_standing(node)):
             return None
-        final = is_overdue or silence.ran_s >= 2 * self._running_s
+        final = is_overdue or silence.ran_s >= 2 * running_s
         # A report from before the silence is about the forming of an earlier ring.
         since_s = silence.at_s - silence.waited_s
         heard = {one: each for one, each in self._heard.items() if self._spoke_s[one] >= since_s}
@@ -97,11 +98,13 @@ class Suspects:
             case Verdict.LOSE:
                 return Decision(witness, CUT_OFF)
             case Verdict.KILL:
-                return Decision(node, self._explain(witness, silence, heard.get(node)))
+                return Decision(node, self._explain(witness, silence, heard.get(node), running_s))
 
-    def _explain(self, witness: int, silence: Silence, heard: frozenset[int] | None) -> str:
+    def _explain(
+        self, witness: int, silence: Silence, heard: frozenset[int] | None, running_s: float
+    ) -> str:
         """Return the reason to kill a silent node, which has reported `heard` meanwhile."""
-        if silence.ran_s < self._running_s:
+        if silence.ran_s < running_s:
             return f"the host did not run the node for {silence.waited_s:.0f} s"
         if heard is not None and witness not in heard:
             return CUT_OFF

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ssi.host.cluster.supervisor.member import Member
+from ssi.host.cluster.supervisor.livenode import LiveNode
 
 
 @pytest.mark.parametrize(
@@ -17,5 +17,5 @@ from ssi.host.cluster.supervisor.member import Member
     [(signal.SIGTERM, "SIGTERM"), (signal.SIGKILL, "SIGKILL, perhaps"), (40, "signal 40")],
 )
 def test_names_the_signal_that_ended_the_kernel(number: int, name: str) -> None:
-    member = Member(Mock(panic="", cut_off=""), Mock())
-    assert member.explain_end(-number, Path()).startswith(f"its kernel was ended by {name}")
+    node = LiveNode(Mock(), Mock(panic="", cut_off=""), Mock(), "main", Mock())
+    assert node.explain_end(-number, Path()).startswith(f"its kernel was ended by {name}")

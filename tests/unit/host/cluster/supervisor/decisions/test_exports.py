@@ -7,7 +7,7 @@ import random
 import pytest
 
 from ssi.common.hostmessages import ServeRoot
-from ssi.host.cluster.supervisor.exports import Exports
+from ssi.host.cluster.supervisor.decisions.exports import Exports
 
 SERVERS, CLIENTS = (1, 2), (3, 4, 5)
 

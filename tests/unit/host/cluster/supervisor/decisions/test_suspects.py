@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common.arbiter import Arbiter
-from ssi.host.cluster.supervisor.suspects import CUT_OFF, Decision, Suspects
+from ssi.host.cluster.supervisor.decisions.suspects import CUT_OFF, Decision, Suspects
 from ssi.host.uml.activity import Activity, Doing, sum_up
 
 TOKEN_MS = 2000
@@ -25,14 +25,14 @@ def make(count, joiners=()):
         arbiter.saw(node, nodes)
         if node not in joiners:
             arbiter.mounted(node)
-    return Suspects(arbiter, TOKEN_MS)
+    return Suspects(arbiter)
 
 
 def watch_third(look, joiners=()):
     """Let node 1 miss node 3; return the time and the first decision."""
     suspects = make(3, joiners)
     for half in itertools.count():
-        if decisions := suspects.report(1, frozenset({2}), {3: look(half / 2)}, half / 2):
+        if decisions := suspects.report(1, frozenset({2}), {3: look(half / 2)}, half / 2, TOKEN_MS):
             return half / 2, *decisions
     raise AssertionError
 
@@ -57,8 +57,10 @@ def test_only_the_time_in_which_a_node_ran_counts(look, after_s, why):
 def test_an_old_report_does_not_make_a_hang_a_split(count, hung, witness):
     """A node's last report may come after its new ring."""
     suspects, others = make(count), frozenset(range(1, count + 1)) - {hung, witness}
-    suspects.report(hung, others, {}, 0)
-    reports = (suspects.report(witness, others, {hung: IDLE}, half / 2) for half in range(20, 99))
+    suspects.report(hung, others, {}, 0, TOKEN_MS)
+    reports = (
+        suspects.report(witness, others, {hung: IDLE}, half / 2, TOKEN_MS) for half in range(20, 99)
+    )
     [decision] = next(filter(None, reports))
     assert decision.node == hung
     assert "hung" in decision.why
@@ -70,26 +72,26 @@ def test_a_silent_joiner_only_leaves_the_ring():
 
 def test_a_joiner_has_no_node_killed():
     suspects = make(2, joiners={2})
-    assert not any(suspects.report(2, frozenset(), {1: IDLE}, now) for now in range(60))
+    assert not any(suspects.report(2, frozenset(), {1: IDLE}, now, TOKEN_MS) for now in range(60))
 
 
 def test_a_witness_that_stood_still_proves_nothing():
     suspects = make(2)
-    assert not any(suspects.report(1, frozenset(), {2: IDLE}, now) for now in (0, 600))
+    assert not any(suspects.report(1, frozenset(), {2: IDLE}, now, TOKEN_MS) for now in (0, 600))
 
 
 def test_late_reports_do_not_lengthen_a_spoilt_commit():
     """A joiner has left node 3 in corosync's commit for a token time, and node 1's ssid is busy."""
     suspects = make(3)
     arrivals = [0.5, 1, 2.5, 4]  # sent at 0.5, 1, 1.5 and 2
-    assert not any(suspects.report(1, frozenset({2}), {3: IDLE}, now) for now in arrivals)
+    assert not any(suspects.report(1, frozenset({2}), {3: IDLE}, now, TOKEN_MS) for now in arrivals)
 
 
 def test_a_witness_that_drops_joins_has_no_node_killed():
     suspects = make(2)
     for now in range(60):
-        assert not suspects.report(1, frozenset(), {2: IDLE}, now)
-        assert not suspects.report(2, frozenset({1}), {}, now + 0.5)
+        assert not suspects.report(1, frozenset(), {2: IDLE}, now, TOKEN_MS)
+        assert not suspects.report(2, frozenset({1}), {}, now + 0.5, TOKEN_MS)
 
 
 def test_one_answer_or_a_new_ring_ends_a_suspicion():
@@ -97,7 +99,7 @@ def test_one_answer_or_a_new_ring_ends_a_suspicion():
     for now in range(60):
         if now % 6 == 3:
             suspects.forget(1)
-        assert not suspects.report(1, frozenset(), {2: IDLE} if now % 6 else {}, now)
+        assert not suspects.report(1, frozenset(), {2: IDLE} if now % 6 else {}, now, TOKEN_MS)
 
 
 @given(st.lists(st.integers(0, 3), min_size=2, max_size=7), st.randoms(use_true_random=False))
@@ -113,7 +115,9 @@ def test_the_largest_side_of_a_split_lives(labels, chance):
         for witness in chance.sample(sorted(living), len(living)):
             silent = dict.fromkeys(living - side_of[witness], Activity(Doing.RUNNABLE, 0))
             now_s = next(clock) / 2 / len(labels)
-            for decision in suspects.report(witness, side_of[witness] & living, silent, now_s):
+            for decision in suspects.report(
+                witness, side_of[witness] & living, silent, now_s, TOKEN_MS
+            ):
                 assert decision.why == CUT_OFF
                 living.remove(decision.node)
     assert living == max(side_of.values(), key=lambda side: (len(side), -min(side)))

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from ssi.common.hostmessages import AddJournals, NeedJournal
-from ssi.host.cluster.supervisor.member import Member
+from ssi.common.hostmessages import AddJournals
+from ssi.host.cluster.supervisor.decisions.member import Member, Stage
 
 
 class Journals:
@@ -22,6 +22,12 @@ class Journals:
         self._wanted = 0
         self._made = 0
         self._waiting: set[int] = set()
+        self._due: list[tuple[int, AddJournals]] = []
+
+    def orders(self) -> list[tuple[int, AddJournals]]:
+        """Return the orders that have become due, each once."""
+        due, self._due = self._due, []
+        return [(node, order) for node, order in due if node in self._members]
 
     @property
     def are_awaited(self) -> bool:
@@ -33,9 +39,9 @@ class Journals:
         self._wanted = max(self._wanted, count)
         self._go_on()
 
-    def on_need(self, _: NeedJournal, member: Member) -> None:
+    def on_need(self, node: int) -> None:
         """A node has found no free journal."""
-        self._waiting.add(member.number)
+        self._waiting.add(node)
         self.ask_for(len(self._members))
 
     def on_lost(self, node: int) -> None:
@@ -52,12 +58,13 @@ class Journals:
         self._go_on()
 
     def _list_mounted(self) -> list[int]:
-        return sorted(n for n, one in self._members.items() if one.phase in {"mounted", "ready"})
+        members = self._members.values()
+        return sorted(one.number for one in members if Stage.MOUNTED <= one.stage <= Stage.READY)
 
     def _order(self, nodes: Collection[int], count: int) -> None:
         for node in nodes:
             self._ordered[node] = count
-            self._members[node].virtual.line.post(AddJournals(count))
+            self._due.append((node, AddJournals(count)))
 
     def _go_on(self) -> None:
         if self.are_awaited:
@@ -66,5 +73,5 @@ class Journals:
             self._order(self._list_mounted()[:1], self._wanted)
             return
         for node in self._waiting & self._members.keys():
-            self._members[node].virtual.line.post(AddJournals(0))
+            self._due.append((node, AddJournals(0)))
         self._waiting.clear()

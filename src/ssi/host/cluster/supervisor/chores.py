@@ -1,0 +1,43 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Work that decides nothing. Its failure is logged, and does not end the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable, Iterator
+
+logger = logging.getLogger(__name__)
+
+FIRST_PAUSE_S = 1.0
+LONGEST_PAUSE_S = 600.0
+
+Chore = Callable[[], Awaitable[None]]
+
+
+@contextlib.contextmanager
+def confined(name: str) -> Iterator[None]:
+    """Log any error of the block with its traceback, and go on."""
+    try:
+        yield
+    except Exception:
+        logger.exception("%s has failed", name)
+
+
+async def attempt(name: str, chore: Chore) -> None:
+    """Run a chore once."""
+    with confined(name):
+        await chore()
+
+
+async def keep_running(name: str, chore: Chore) -> None:
+    """Run a chore until it returns; start it again after each failure, ever more slowly."""
+    pause_s = FIRST_PAUSE_S
+    while True:
+        try:
+            return await chore()
+        except Exception:
+            logger.exception("%s has failed, and starts again in %.0f s", name, pause_s)
+        await asyncio.sleep(pause_s)
+        pause_s = min(2 * pause_s, LONGEST_PAUSE_S)

@@ -1,0 +1,136 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The phases of a member.
+
+    Wanted ─► Launching ─► Running ─► Killed ─► Ended ─► Dead
+
+No node writes to the root after its death was announced: the others then replay its journal and
+take its locks. So only `bury` makes a member Dead, after its kernel has ended and no server has a
+write of it left. `Died`, `Fenced` and the answer to `ssi rm` all wait for that phase.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+
+from ssi.common.errors import SsiError, TimedOut
+from ssi.common.hostmessages import Died, ExpectedVotes
+from ssi.common.nodes import fold_nodes
+from ssi.common.totem import allow_waiting_s
+from ssi.host.cluster.supervisor.decisions.effects import Forget, Kill, Launch, ReportLoss
+from ssi.host.cluster.supervisor.decisions.member import (
+    Dead,
+    Ended,
+    Failed,
+    Killed,
+    Launching,
+    Member,
+    Recalled,
+    Running,
+    Stage,
+    Wanted,
+)
+from ssi.host.cluster.supervisor.decisions.state import State
+
+
+def launch_if_free(state: State, member: Member) -> None:
+    """Launch a wanted boot, unless it has to wait or to fail."""
+    node, phase = member.number, member.phase
+    if not isinstance(phase, Wanted):
+        return
+    if state.is_stopping:
+        member.phase = Failed(SsiError(f"node{node} cannot start: the cluster stops"))
+    elif node in state.members or node in state.launching:
+        member.phase = Failed(SsiError(f"node{node} is being started already"))
+    elif blind := state.arbiter.not_noticed(node):
+        if state.is_due(phase.since_s + phase.timeout_s):
+            error = TimedOut(
+                f"node{node} cannot start: node {fold_nodes(blind)} did not notice in "
+                f"{phase.timeout_s:.0f} s that it had died",
+                hint="do these nodes hang? `ssi ls -v` shows their rings",
+            )
+            member.phase = Failed(error)
+    elif not state.pausers:
+        member.phase = Launching()
+        state.launching[node] = member
+        state.emit(Launch(node))
+
+
+def on_launched(state: State, node: int, *, has_disk: bool) -> None:
+    """A kernel runs."""
+    member = state.members[node] = state.launching.pop(node)
+    is_recalled = isinstance(member.phase, Recalled)
+    member.phase = Running(state.now_s)
+    member.has_disk = has_disk
+    state.arbiter.started(node, has_disk=has_disk)
+    state.leaves_s.pop(node, None)
+    if is_recalled:
+        kill(state, member)
+
+
+def on_launch_failed(state: State, node: int, error: SsiError) -> None:
+    """A kernel could not be started, and nothing of it is left."""
+    state.launching.pop(node).phase = Failed(error)
+
+
+def kill(state: State, member: Member, loss: str = "") -> None:
+    """End a boot in any phase. `loss` is the reason for users, if the end was not requested."""
+    match member.phase:
+        case Wanted():
+            member.phase = Failed(SsiError(f"node{member.number} is no longer wanted"))
+        case Launching():
+            member.phase = Recalled()
+        case Running():
+            member.phase = Killed(loss)
+            state.arbiter.condemned(member.number)
+            state.emit(Kill(member.number))
+        case Ended() if not loss:
+            member.phase = dataclasses.replace(member.phase, loss="")
+
+
+def kill_all(state: State, members: Iterable[Member]) -> None:
+    """End these boots on request."""
+    for member in members:
+        kill(state, member)
+
+
+def on_dying(state: State, member: Member, why: str) -> None:
+    """Kill a node that reports a fatal error, so that other nodes need not wait for its end."""
+    kill(state, member, why)
+    if isinstance(member.phase, Killed):
+        member.phase = Killed(why)  # the node knows better than an earlier killer
+
+
+def on_ended(state: State, member: Member, loss: str, boot_failure: str) -> None:
+    """A kernel has ended, or is cut off for good. The texts are what the host has seen of that."""
+    if isinstance(member.phase, Killed):
+        loss = member.phase.loss
+        boot_failure = loss or boot_failure
+    member.phase = Ended(loss, boot_failure, state.now_s + 2 * allow_waiting_s(state.token_ms))
+    state.arbiter.condemned(member.number)
+    state.exports.release(member.number)
+
+
+def bury(state: State, member: Member) -> bool:
+    """Announce the death of a member that can write no more; return whether it was such a one."""
+    node, phase = member.number, member.phase
+    if not isinstance(phase, Ended):
+        return False
+    if server := state.exports.find_holder(node):
+        if state.is_due(phase.until_s):
+            kill(state, state.members[server], f"the node went on serving the root to node{node}")
+        return False
+    member.phase = Dead(phase.boot_failure, reboots=member.is_leaving and node in state.rebooting)
+    del state.members[node]
+    state.exports.died(node)
+    state.arbiter.died(node)
+    state.journals.on_lost(node)
+    # A start reports a node that has not come up, and an orderly leave needs no report.
+    if phase.loss and member.is_ready and not state.is_stopping:
+        state.emit(ReportLoss(node, phase.loss))
+    state.tell_all(ExpectedVotes(state.arbiter.expected_votes))
+    if member.boot:
+        state.deaths[node] = Died(node, member.boot, member.stage is Stage.LEFT)
+        state.tell_all(state.deaths[node])
+    state.emit(Forget(node))
+    return True

@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The end of all nodes: by `ssi stop`, or by a power-off or a reboot from inside."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ssi.common.hostmessages import LeaveCluster
+from ssi.common.nodes import FEW, fold_nodes
+from ssi.host.cluster.supervisor.decisions import life, starting
+from ssi.host.cluster.supervisor.decisions.effects import Finish, Note, ReportLoss
+from ssi.host.cluster.supervisor.decisions.member import Member, Stage
+from ssi.host.cluster.supervisor.decisions.state import Reboot, Start, StartStep, State
+
+STOPPING_S = 60.0
+
+
+def on_stop(state: State) -> None:
+    """A user wants all nodes to leave in order."""
+    state.is_stopping = True
+    state.tell_all(LeaveCluster())
+
+
+def allow_more_s(state: State) -> float:
+    """Return a stop's time beyond its deadline: init's shutdown entries have their own limit."""
+    return STOPPING_S if any(one.stage is Stage.STOPPING for one in state.members.values()) else 0
+
+
+def list_unclean(state: State) -> list[int]:
+    """Return the nodes for which a kill would be a crash."""
+    return sorted(node for node, one in state.members.items() if one.stage is not Stage.CLEAN)
+
+
+def on_switch_off(state: State) -> None:
+    """The cluster ends now: no kernel is to run any more."""
+    state.is_stopping = True
+    life.kill_all(state, [*state.members.values(), *state.launching.values()])
+
+
+def on_death(state: State, member: Member) -> None:
+    """Reboot or end the cluster when its last node has left."""
+    if state.members or state.is_stopping or not member.is_leaving:
+        return
+    if nodes := sorted(state.rebooting):
+        state.rebooting.clear()
+        state.deaths.clear()
+        state.reboots.append(Reboot(_start_each(state, nodes), nodes[FEW:]))
+    else:
+        state.emit(Finish())
+
+
+def advance(state: State) -> None:
+    """Switch a large cluster's nodes off when none writes any more, and go on with a reboot."""
+    if not list_unclean(state):
+        life.kill_all(state, state.members.values())
+    for reboot in state.reboots:
+        _continue_reboot(state, reboot)
+    state.reboots = [reboot for reboot in state.reboots if reboot.starts]
+
+
+def _start_each(state: State, nodes: Sequence[int]) -> list[Start]:
+    """Give each of the first nodes its own start, so that a failure takes no other node along."""
+    state.emit(Note(f"reboot: starting node {fold_nodes(nodes[:FEW])}"))
+    starts = [Start([node]) for node in nodes[:FEW]]
+    for start in starts:
+        starting.begin(state, start, beside=len(nodes) - 1)
+    return starts
+
+
+def _continue_reboot(state: State, reboot: Reboot) -> None:
+    for start in [one for one in reboot.starts if one.step is StartStep.DONE]:
+        reboot.starts.remove(start)
+        if start.error:
+            for node in start.nodes:
+                state.emit(ReportLoss(node, f"the node did not come up again: {start.error}"))
+    if reboot.starts:
+        return
+    if reboot.rest and not state.is_stopping:
+        state.emit(Note(f"reboot: starting node {fold_nodes(reboot.rest)}"))
+        reboot.starts = [Start(reboot.rest)]
+        reboot.rest = ()
+        starting.begin(state, reboot.starts[0], beside=FEW)
+    elif not state.members:
+        state.emit(Finish())

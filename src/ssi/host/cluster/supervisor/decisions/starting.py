@@ -1,0 +1,285 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The order in which nodes start.
+
+A few nodes boot together, and find each other. In a larger cluster each new ring costs the square
+of the nodes, so joiners boot apart, a few at a time, and then all form one ring.
+"""
+
+from __future__ import annotations
+
+import collections
+from collections.abc import Iterable, Mapping
+
+from ssi.common import totem
+from ssi.common.errors import NodeLost, SsiError, TimedOut
+from ssi.common.half import STORAGE_NODES
+from ssi.common.hostmessages import Hold, TokenTime
+from ssi.common.nodes import FEW, fold_nodes
+from ssi.host.cluster.supervisor.decisions import life
+from ssi.host.cluster.supervisor.decisions.effects import (
+    KeepApart,
+    Note,
+    ReportLoss,
+    Tell,
+    TellCorosync,
+)
+from ssi.host.cluster.supervisor.decisions.member import (
+    Dead,
+    Failed,
+    Member,
+    Running,
+    Stage,
+    Wanted,
+)
+from ssi.host.cluster.supervisor.decisions.state import Site, Start, StartStep, State
+from ssi.host.net.faults import Faults
+
+BOOT_S = 60.0
+BOOT_EACH_S = 6.0
+BOOTS_PER_CPU = 2
+
+
+class StartCancelled(SsiError):
+    """The client of a start has gone."""
+
+
+def on_start(state: State, start: Start, sites: Mapping[int, Site]) -> None:
+    """A user starts nodes. A ring that grows gets the token time that it needs."""
+    state.sites.update(sites)
+    size = len({*start.nodes, *state.members, *_find_apart(state)})
+    if state.members and size > FEW and size * totem.TOKEN_EACH_MS > state.token_ms:
+        state.token_ms = size * totem.TOKEN_EACH_MS
+        state.emit(Note(f"the token time is now {state.token_ms} ms"))
+        state.tell_all(TokenTime(state.token_ms))
+    begin(state, start)
+
+
+def begin(state: State, start: Start, *, beside: int = 0) -> None:
+    """Start the nodes that are not up. `beside` counts other nodes that boot at the same time."""
+    nodes = sorted(set(start.nodes) - state.members.keys() - _find_apart(state))
+    start.size = len(state.members) + len(nodes)
+    start.timeout_s = BOOT_S + BOOT_EACH_S * (start.size + beside)
+    founders = 0 if state.members else len(STORAGE_NODES)
+    together = len(nodes) if start.size <= FEW else founders
+    start.joiners = nodes[together:]
+    for node in nodes[:together]:
+        start.members[node] = Member(node, Wanted(state.now_s, start.timeout_s))
+    state.starts.append(start)
+
+
+def on_cancelled(state: State, start: Start) -> None:
+    """The client of a start has gone."""
+    if start.step not in {StartStep.UNDO, StartStep.DONE}:
+        _undo(state, start, StartCancelled("the start was cancelled"))
+
+
+def on_kept_apart(state: State, nodes: frozenset[int]) -> None:
+    """The switches of all hosts keep just these nodes apart."""
+    state.apart = nodes
+
+
+def advance(state: State) -> None:
+    """Take each start as far as it can go."""
+    for start in state.starts:
+        before = None
+        while start.step not in {before, StartStep.DONE}:
+            before = start.step
+            _STEPS[start.step](state, start)
+    state.starts = [start for start in state.starts if start.step is not StartStep.DONE]
+    apart = _find_apart(state)
+    if state.apart not in {None, apart}:
+        state.apart = None
+        state.emit(KeepApart(apart))
+
+
+# -- the steps -------------------------------------------------------------------------------------
+
+
+def _launch_together(state: State, start: Start) -> None:
+    members = start.members.values()
+    for member in members:
+        life.launch_if_free(state, member)
+    if not any(member.is_pending for member in members):
+        if errors := [one.phase.error for one in members if isinstance(one.phase, Failed)]:
+            _undo(state, start, errors[0])
+        else:
+            _enter(state, start, StartStep.TOGETHER)
+
+
+def _check_together(state: State, start: Start) -> None:
+    if unwell := [one for one in start.members.values() if not _is_well(one)]:
+        _undo(state, start, _explain(state, start, unwell[0]))
+    elif late := [one for one in start.members.values() if not one.is_ready]:
+        if state.is_due(start.until_s):
+            _undo(state, start, _explain(state, start, late[0]))
+    elif start.joiners:
+        state.journals.ask_for(start.size)
+        start.step = StartStep.APART
+    else:
+        start.step = StartStep.DONE
+
+
+def _boot_apart(state: State, start: Start) -> None:
+    if state.apart != _find_apart(state):
+        return
+    start.awaited = [one for one in start.awaited if not _boot_joiner(state, start, one)]
+    turns = collections.Counter(state.sites[one.number].name for one in start.awaited)
+    for node in start.joiners:
+        site = state.sites[node]
+        if node not in start.members and turns[site.name] < BOOTS_PER_CPU * site.cpus:
+            member = start.members[node] = Member(node, Wanted(state.now_s, start.timeout_s))
+            if not _boot_joiner(state, start, member):
+                start.awaited.append(member)
+                turns[site.name] += 1
+    if not start.awaited and _are_gone(start, start.failures):
+        _enter(state, start, StartStep.JOURNALS)
+
+
+def _boot_joiner(state: State, start: Start, member: Member) -> bool:
+    """Return whether a joiner's turn is over: it has a ring of its own, or has failed."""
+    life.launch_if_free(state, member)
+    if _is_well(member):
+        if member.ring and member.stage >= Stage.RING:
+            return True
+        phase = member.phase
+        if not (isinstance(phase, Running) and state.is_due(phase.since_s + start.timeout_s)):
+            return False
+    _give_up(state, start, member)
+    return True
+
+
+def _check_journals(state: State, start: Start) -> None:
+    if not state.journals.are_awaited or state.is_due(start.until_s):
+        start.step = StartStep.SWITCH
+
+
+def _unite(state: State, start: Start) -> None:
+    if state.apart == _find_apart(state):
+        # No joiner's services may slow the mounts and directories, which come one at a time.
+        _hold(state, start, holds=True)
+        _convene(state)
+        start.awaited = _list_joiners(start)
+        _enter(state, start, StartStep.MOUNTS)
+
+
+def _check_mounts(state: State, start: Start) -> None:
+    mounting = [one for one in start.awaited if _is_well(one) and one.stage < Stage.HELD]
+    if len(mounting) < len(start.awaited):
+        # A joiner that is stuck holds the others up only for a while.
+        start.until_s = state.now_s + BOOT_S
+        start.awaited = mounting
+    if not mounting or state.is_due(start.until_s):
+        _hold(state, start, holds=False)
+        start.awaited = _list_joiners(start)
+        _enter(state, start, StartStep.SERVICES)
+
+
+def _check_services(state: State, start: Start) -> None:
+    late = [one for one in start.awaited if not (one.is_ready and _is_well(one))]
+    for member in late:
+        if not _is_well(member) or state.is_due(start.until_s):
+            _give_up(state, start, member)
+    start.awaited = [one for one in late if one.number not in start.failures]
+    if start.awaited or not _are_gone(start, start.failures):
+        return
+    if start.failures and not state.members:
+        _undo(state, start, start.failures[min(start.failures)])
+        return
+    for node, error in sorted(start.failures.items()):
+        state.emit(ReportLoss(node, f"the node did not come up: {error}"))
+    start.step = StartStep.DONE
+
+
+def _check_undone(_: State, start: Start) -> None:
+    if _are_gone(start, start.members):
+        start.step = StartStep.DONE
+
+
+_STEPS = {
+    StartStep.KERNELS: _launch_together,
+    StartStep.TOGETHER: _check_together,
+    StartStep.APART: _boot_apart,
+    StartStep.JOURNALS: _check_journals,
+    StartStep.SWITCH: _unite,
+    StartStep.MOUNTS: _check_mounts,
+    StartStep.SERVICES: _check_services,
+    StartStep.UNDO: _check_undone,
+}
+
+
+# -- their parts -----------------------------------------------------------------------------------
+
+
+def _enter(state: State, start: Start, step: StartStep) -> None:
+    start.step = step
+    start.until_s = state.now_s + start.timeout_s
+
+
+def _undo(state: State, start: Start, error: SsiError) -> None:
+    start.step = StartStep.UNDO
+    start.error = error
+    life.kill_all(state, start.members.values())
+
+
+def _give_up(state: State, start: Start, member: Member) -> None:
+    start.failures[member.number] = _explain(state, start, member)
+    life.kill(state, member)
+
+
+def _find_apart(state: State) -> frozenset[int]:
+    starts = (one for one in state.starts if one.step in {StartStep.APART, StartStep.JOURNALS})
+    return frozenset(node for start in starts for node in start.joiners)
+
+
+def _list_joiners(start: Start) -> list[Member]:
+    return [start.members[node] for node in start.joiners if node not in start.failures]
+
+
+def _are_gone(start: Start, nodes: Iterable[int]) -> bool:
+    return all(start.members[node].is_gone for node in nodes)
+
+
+def _is_well(member: Member) -> bool:
+    # Other nodes may wait for a troubled node that holds the lock of the first mount.
+    return not member.is_gone and not member.trouble
+
+
+def _hold(state: State, start: Start, *, holds: bool) -> None:
+    for member in _list_joiners(start):
+        if not member.is_gone:
+            state.emit(Tell(member.number, Hold(holds)))
+
+
+def _convene(state: State) -> None:
+    """Name all nodes to each corosync, which would send a join for each node that it learns."""
+    if state.faults != Faults():
+        return  # each corosync would wait for the nodes that it cannot hear
+    apart = _find_apart(state)
+    members = [
+        member
+        for node, member in sorted(state.members.items())
+        if member.ring and node not in apart and not member.is_leaving
+    ]
+    nodes = [member.number for member in members]
+    for member in members:
+        if set(nodes) - set(member.ring):
+            join = totem.render_invitation(member.number, member.ring_number, nodes)
+            state.emit(TellCorosync(member.number, join))
+
+
+def _explain(state: State, start: Start, member: Member) -> SsiError:
+    """Return why a node is not up."""
+    node = member.number
+    logs = f"the node's logs are {state.logs}/node{node}.*"
+    if isinstance(member.phase, Failed):
+        return member.phase.error
+    if isinstance(member.phase, Dead):
+        return NodeLost(f"node{node} died while it booted: {member.phase.boot_failure}", hint=logs)
+    if member.trouble:
+        return SsiError(f"node{node}: {member.trouble}", hint=logs)
+    text = (
+        f"node{node} was not up after {start.timeout_s:.0f} s, but in phase {member.stage.shown!r}"
+    )
+    if member.stage is Stage.RING:
+        text += f": the node sees {fold_nodes(member.ring)} and waits for a node that has the root"
+    return TimedOut(text, hint=logs)

@@ -1,0 +1,152 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""All that the supervisor's decisions depend on."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import math
+from collections.abc import Sequence
+from pathlib import Path
+
+from ssi.common.arbiter import Arbiter
+from ssi.common.errors import SsiError
+from ssi.common.hostmessages import Died, Fence
+from ssi.common.tagged import Tagged
+from ssi.common.wire import Value
+from ssi.host.cluster.spec import ClusterSpec
+from ssi.host.cluster.supervisor.decisions.effects import Effect, Tell
+from ssi.host.cluster.supervisor.decisions.exports import Exports
+from ssi.host.cluster.supervisor.decisions.journals import Journals
+from ssi.host.cluster.supervisor.decisions.member import Member
+from ssi.host.cluster.supervisor.decisions.suspects import Suspects
+from ssi.host.net.faults import Faults
+
+
+class Site(Value):
+    """The host on which a node boots."""
+
+    name: str
+    cpus: int
+
+
+class StartStep(enum.Enum):
+    """What a start waits for. Only a large cluster has joiners."""
+
+    KERNELS = enum.auto()  # of the nodes that boot together
+    TOGETHER = enum.auto()  # these nodes come up
+    APART = enum.auto()  # each joiner forms a ring of its own
+    JOURNALS = enum.auto()
+    SWITCH = enum.auto()  # lets the joiners reach the other nodes
+    MOUNTS = enum.auto()
+    SERVICES = enum.auto()
+    UNDO = enum.auto()  # all nodes of a failed or cancelled start die
+    DONE = enum.auto()
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class Start:
+    """One start of some nodes. With an `error`, it leaves none of them."""
+
+    nodes: Sequence[int]
+    step: StartStep = StartStep.KERNELS
+    size: int = 0
+    """The cluster's nodes after the start."""
+    timeout_s: float = 0
+    """The time for each step."""
+    until_s: float = 0
+    joiners: Sequence[int] = ()
+    members: dict[int, Member] = dataclasses.field(default_factory=dict)
+    awaited: list[Member] = dataclasses.field(default_factory=list)
+    """The joiners that the step waits for."""
+    failures: dict[int, SsiError] = dataclasses.field(default_factory=dict)
+    """The joiners that the start goes on without."""
+    error: SsiError | None = None
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class Reboot:
+    """The starts after all nodes have left for a reboot."""
+
+    starts: list[Start]
+    rest: Sequence[int]
+    """The nodes that start when these starts have ended."""
+
+
+class FenceStep(enum.Enum):
+    """What a request to fence waits for."""
+
+    NEXT_BOOT = enum.auto()  # the request is older than the victim's admission
+    VERDICT = enum.auto()
+    DEATH = enum.auto()
+    RECORD = enum.auto()
+    DONE = enum.auto()
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class OpenFence:
+    """A request to fence, until the requester has recorded the answer."""
+
+    requester: Member
+    request: Fence
+    step: FenceStep
+    until_s: float
+    victim: Member | None = None
+    """The boot that has to die before the answer."""
+
+
+class State:
+    """One cluster. Only `machine.step` and the functions that it calls change the state."""
+
+    def __init__(self, spec: ClusterSpec, key: bytes, logs: Path) -> None:
+        self.spec = spec
+        self.key = key
+        self.logs = logs
+        self.token_ms = spec.token_ms
+        self.faults = Faults()
+        self.pausers: frozenset[str] = frozenset()
+        self.is_stopping = False
+
+        self.launching: dict[int, Member] = {}
+        self.members: dict[int, Member] = {}
+        """The boots that may write: from their launch until they are dead."""
+        self.arbiter = Arbiter()
+        self.exports = Exports()
+        self.journals = Journals(self.members)
+        self.suspects = Suspects(self.arbiter)
+
+        self.fences: list[OpenFence] = []
+        self.admitted_s: dict[int, float] = {}
+        """When each node was last admitted, and so could first be a reason for a fence."""
+        self.deaths: dict[int, Died] = {}
+        """The message that announced the last death of each node."""
+        self.leaves_s: dict[int, float] = {}
+        """For each dead node without a new boot: when its leave is to be repeated."""
+
+        self.starts: list[Start] = []
+        self.sites: dict[int, Site] = {}
+        self.apart: frozenset[int] | None = frozenset()
+        """The nodes that the switch keeps apart; None during a change."""
+        self.rebooting: set[int] = set()
+        """Nodes that leave for a reboot, and restart when all nodes have left."""
+        self.reboots: list[Reboot] = []
+
+        self.now_s = 0.0
+        """The time of the step, without the cluster's pauses."""
+        self.wake_s = math.inf
+        """The time at which a step is needed, even without an event."""
+        self.effects: list[Effect] = []
+
+    def is_due(self, at_s: float) -> bool:
+        """Return whether a time has come; if not, ask for a step at that time."""
+        if at_s > self.now_s:
+            self.wake_s = min(self.wake_s, at_s)
+        return at_s <= self.now_s
+
+    def emit(self, effect: Effect) -> None:
+        """Add an effect to those of this step."""
+        self.effects.append(effect)
+
+    def tell_all(self, message: Tagged) -> None:
+        """Send a message to each member."""
+        self.effects += [Tell(node, message) for node in self.members]

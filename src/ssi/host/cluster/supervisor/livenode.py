@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The driver's record of one living node: its kernel, and facts that decide nothing."""
+
+from __future__ import annotations
+
+import dataclasses
+import signal
+from collections.abc import Callable
+from pathlib import Path
+
+from ssi.common.hostmessages import Heartbeat, Membership, NodeFaults
+from ssi.common.logfile import read_tail
+from ssi.common.nodes import find_slack
+from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.cluster.supervisor.decisions.member import Member
+from ssi.host.cluster.supervisor.health import Health
+from ssi.host.cluster.supervisor.streamline import StreamLine
+from ssi.host.uml.activity import Activity
+from ssi.host.uml.node import VirtualNode
+
+NO_VIEW = Membership(view=0, members=(), init=0)
+
+FRESH_S = 0.2
+"""One sample of a node serves the reports of all witnesses, and must outlast a round."""
+
+NO_MEMORY = "the node has run out of memory; give nodes more with `ssi start -m`"
+CAUSES = {
+    "System is deadlocked on memory": NO_MEMORY,
+    "Out of memory": NO_MEMORY,
+    "Kernel mode signal 7": "the host had no memory left for the node; see `ssi doctor`",
+}
+"""The beginnings of panic messages, and their causes."""
+
+
+@dataclasses.dataclass(slots=True)
+class LiveNode:
+    """A member with its kernel."""
+
+    member: Member
+    virtual: VirtualNode
+    streams: StreamLine
+    host: str
+    read_clock: Callable[[], float]
+    """Omits the cluster's pauses."""
+    faults: NodeFaults = dataclasses.field(default_factory=NodeFaults)
+    health: Health = dataclasses.field(default_factory=Health)
+    membership: Membership = NO_VIEW
+    _activity: Activity | None = None
+    _sampled_s: float = 0
+
+    @property
+    def number(self) -> int:
+        """The node's number."""
+        return self.member.number
+
+    def note_heartbeat(self, heartbeat: Heartbeat) -> None:
+        """Note that the node's ssid runs."""
+        self.health.note_heartbeat(heartbeat.failures, self.read_clock())
+
+    def note_membership(self, membership: Membership) -> None:
+        """Note the node's new view."""
+        self.membership = membership
+
+    def sample(self, size: int) -> Activity:
+        """Return a sample of the node's activity that is fresh enough among `size` nodes."""
+        age_s = self.read_clock() - self._sampled_s
+        if self._activity is None or age_s > FRESH_S * find_slack(size):
+            self._activity = self.virtual.read_activity()
+            self._sampled_s = self.read_clock()
+        return self._activity
+
+    def explain_end(self, status: int, uml_log: Path) -> str:
+        """Return why the node ended unexpectedly; `status` is the kernel's exit status."""
+        if self.virtual.cut_off:
+            return self.virtual.cut_off
+        if self.virtual.panic:
+            return f"its kernel panicked: {explain_panic(self.virtual.panic)}"
+        if status < 0:
+            names = {known.value: known.name for known in signal.Signals}
+            name = names.get(-status, f"signal {-status}")  # most real-time signals have no name
+            memory = ", perhaps as the host had no memory left" if name == "SIGKILL" else ""
+            return f"its kernel was ended by {name}{memory}"
+        if status:
+            return f"its kernel ended with status {status}: {read_tail(uml_log)}"
+        return "the node has switched itself off"
+
+    def explain_failed_boot(self, place: ClusterPlace) -> str:
+        """Return why the node ended while it booted, or else its last output."""
+        return (
+            self.virtual.cut_off
+            or explain_panic(self.virtual.panic)
+            or read_tail(place.console_log(self.number))
+            or read_tail(place.uml_log(self.number))
+        )
+
+
+def explain_panic(text: str) -> str:
+    """Return a kernel's panic message, with the cause if the message does not name it."""
+    return next((f"{text}: {why}" for start, why in CAUSES.items() if text.startswith(start)), text)

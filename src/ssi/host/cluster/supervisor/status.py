@@ -1,0 +1,57 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What users see of the nodes, in `ssi ls -v` and in the monitors."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ssi.common.nodes import MAX_NODE
+from ssi.common.wire import Message
+from ssi.host.cluster.supervisor.decisions.state import State
+from ssi.host.cluster.supervisor.livenode import LiveNode
+from ssi.host.far.placement import MAIN
+from ssi.host.net.published import Published, select_published
+
+
+def render_row(state: State, node: LiveNode, full_disk: str) -> Message:
+    """Return a node's state for `ssi ls -v` and --json."""
+    member, membership = node.member, node.membership
+    return {
+        "node": node.number,
+        "state": member.stage.shown,
+        "ring": list(member.ring),
+        "quorate": member.quorate,
+        "view": membership.view,
+        "members": list(membership.members),
+        "init_node": membership.init or None,
+        "trouble": explain_trouble(state, node) or full_disk,
+        "pid": node.virtual.process.group,
+        "host": node.host,
+    }
+
+
+def explain_trouble(state: State, node: LiveNode) -> str:
+    """Return what is wrong with a living node, or an empty string."""
+    if node.member.is_ready and state.exports.is_unserved(node.number):
+        return explain_unserved(state)
+    ailing = node.health.explain(node.read_clock())
+    return node.member.trouble or (ailing and f"{ailing}; see `ssi logs {node.number}`")
+
+
+def explain_unserved(state: State) -> str:
+    """Return a message if the far nodes have lost their last server, else an empty string."""
+    if not any(map(state.exports.is_unserved, state.members)):
+        return ""
+    free = min(set(range(1, MAX_NODE + 2)) - state.members.keys())
+    command = f"ssi add {state.spec.id} {free} --host {MAIN}"
+    return f"the root waits for a node on the main host: `{command}`"
+
+
+def list_published(state: State, of_cluster: Sequence[Published]) -> list[Message]:
+    """Return this host's published ports and their targets, for `ssi ls -v` and --json."""
+    targets: list[tuple[int | None, Published]] = [(None, port) for port in of_cluster]
+    for node in sorted(state.members):
+        targets += [(node, port) for port in select_published(state.spec.publish, node)]
+    return [
+        {"port": str(port), "node": node, "inner_port": port.inner_port} for node, port in targets
+    ]
