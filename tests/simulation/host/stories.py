@@ -141,6 +141,7 @@ class Story:
         world = self.world
         await world.wait(self._is_calm, "the survivors do not settle")
         if not world.supervisor.finished.is_set():
+            assert not world.supervisor.state.rebooting, "a reboot does not come"
             world.hosts.broken.clear()
             up = set(world.supervisor.nodes)
             missing = {*self.numbers, len(self.numbers) + 2} - up

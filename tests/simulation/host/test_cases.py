@@ -223,6 +223,29 @@ async def test_a_node_that_fails_at_a_reboot_takes_no_other_node_along(world, co
 
 
 @simulated
+async def test_a_reboot_comes_although_the_last_node_crashes(world):
+    await start(world, 3)
+    world.latest[3].ssid_stalls_until_s = math.inf
+    go_down(world, "reboot")
+    await asyncio.sleep(30)
+    assert set(world.supervisor.nodes) == {3}
+    crash(world.latest[3])
+    await world.wait_whole(1, 2)
+
+
+@simulated
+async def test_a_reboot_comes_although_a_joiner_knows_nothing_of_it(world):
+    await start(world, 2)
+    await world.split([1, 2])
+    world.ask(Add([3]))
+    await wait_stage(world, 3, Stage.RING)
+    world.latest[1].going = "reboot"
+    await wait_stage(world, 3, Stage.READY)
+    await world.split()
+    await world.wait_whole(1, 2, 3)
+
+
+@simulated
 async def test_a_stop_kills_the_nodes_that_are_late(world):
     await start(world, 3)
     world.latest[2].ssid_stalls_until_s = math.inf

@@ -78,6 +78,7 @@ def on_going(state: State, member: Member, going: Going) -> None:
     _reach(state, member, Stage.LEAVING)
     if going.how == "reboot":
         state.rebooting.add(member.number)
+        state.reboot_awaits |= {member, *(state.members[node] for node in state.arbiter.voters)}
 
 
 def on_clean(state: State, member: Member, _: RootClean) -> None:

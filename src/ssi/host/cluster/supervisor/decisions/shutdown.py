@@ -38,14 +38,16 @@ def on_switch_off(state: State) -> None:
 
 
 def on_death(state: State, member: Member) -> None:
-    """Reboot or end the cluster when its last node has left."""
-    if state.members or state.is_stopping or not member.is_leaving:
+    """Reboot when all nodes that know of the reboot are dead; end when the last node has left."""
+    state.reboot_awaits.discard(member)
+    if state.reboot_awaits or state.is_stopping:
         return
     if nodes := sorted(state.rebooting):
         state.rebooting.clear()
-        state.deaths.clear()
+        if not state.members:
+            state.deaths.clear()
         state.reboots.append(Reboot(_start_each(state, nodes), nodes[FEW:]))
-    else:
+    elif member.is_leaving and not state.members:
         state.emit(Finish())
 
 

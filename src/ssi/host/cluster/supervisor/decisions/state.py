@@ -129,6 +129,8 @@ class State:
         """The nodes that the switch keeps apart; None during a change."""
         self.rebooting: set[int] = set()
         """Nodes that leave for a reboot, and restart when all nodes have left."""
+        self.reboot_awaits: set[Member] = set()
+        """The members that had the root when a node left for a reboot, and so know of it."""
         self.reboots: list[Reboot] = []
 
         self.now_s = 0.0
