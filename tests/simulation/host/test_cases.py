@@ -126,6 +126,16 @@ async def test_two_adds_of_one_node_leave_the_node_up(world):
 
 
 @simulated
+async def test_an_add_during_a_large_start_costs_no_node(world):
+    nodes = list(range(1, 21))
+    starting = world.ask(Start(nodes))
+    await wait_stage(world, 1, Stage.BOOTING)
+    await world.do(Add([5]))
+    assert (await starting)["failed"] == []
+    await world.wait_whole(*nodes)
+
+
+@simulated
 async def test_a_cluster_grows_without_a_joiner_that_fails(world):
     await start(world, 2)
     world.hosts.broken.add(7)

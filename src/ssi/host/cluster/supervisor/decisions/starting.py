@@ -56,7 +56,7 @@ def on_start(state: State, start: Start, sites: Mapping[int, Site]) -> None:
 
 def begin(state: State, start: Start, *, beside: int = 0) -> None:
     """Start the nodes that are not up. `beside` counts other nodes that boot at the same time."""
-    nodes = sorted(set(start.nodes) - state.members.keys() - _find_apart(state))
+    nodes = sorted(set(start.nodes) - state.members.keys() - _find_claimed(state))
     start.size = len(state.members) + len(nodes)
     start.timeout_s = BOOT_S + BOOT_EACH_S * (start.size + beside)
     founders = 0 if state.members else len(STORAGE_NODES)
@@ -229,6 +229,12 @@ def _give_up(state: State, start: Start, member: Member) -> None:
 def _find_apart(state: State) -> frozenset[int]:
     starts = (one for one in state.starts if one.step in {StartStep.APART, StartStep.JOURNALS})
     return frozenset(node for start in starts for node in start.joiners)
+
+
+def _find_claimed(state: State) -> frozenset[int]:
+    """Return the nodes that a start keeps apart, or is going to."""
+    starts = (one for one in state.starts if one.step in {StartStep.KERNELS, StartStep.TOGETHER})
+    return _find_apart(state).union(*(start.joiners for start in starts))
 
 
 def _list_joiners(start: Start) -> list[Member]:
