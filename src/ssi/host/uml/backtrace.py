@@ -38,7 +38,7 @@ def render_backtrace(console: str, kernel: Path) -> list[str]:
     # A return address may belong to the line after the call.
     calls = (f"{int(address, 16) - 1:x}" for address, _ in frames)
     addresses = "\n".join([*re.findall(", ip 0x([0-9a-f]+)", message), *calls, ""])
-    with contextlib.suppress(OSError, subprocess.SubprocessError):
+    with contextlib.suppress(FileNotFoundError, PermissionError, subprocess.SubprocessError):
         found = subprocess.run(
             ["addr2line", "-fipe", symbols_of(kernel)],
             input=addresses,

@@ -106,7 +106,7 @@ class Cpus:
         """Return how long each node on `cpus` has run, in seconds."""
         found = {}
         for group in self._nodes:
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(ProcessLookupError):
                 if os.sched_getaffinity(group) <= cpus:
                     found[group] = read_activity(group).cpu_s
         return found
@@ -129,6 +129,7 @@ def _pin(group: int, cpus: set[int]) -> None:
     # The second pass catches processes that were forked during the first.
     for _ in range(2):
         for pid in group_members(group):
+            # The process may have ended, or the host may refuse: a node also runs unbound.
             with contextlib.suppress(OSError):
                 for thread in os.listdir(f"/proc/{pid}/task"):
                     os.sched_setaffinity(int(thread), cpus)

@@ -14,14 +14,14 @@ from collections.abc import Collection
 
 from ssi.common.errors import TimedOut
 from ssi.host.syscalls import memfd_create
-from ssi.host.uml.process import read_proc
+from ssi.host.uml.process import GONE_OR_HIDDEN, read_proc
 
 STOP_S = 10.0
 
 
 def _is_stopped(kernel: int) -> bool:
     """Return whether no thread of a kernel runs; one of them writes to the disks."""
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(*GONE_OR_HIDDEN):
         threads = os.listdir(f"/proc/{kernel}/task")
         stats = (read_proc(kernel, f"task/{thread}/stat") for thread in threads)
         return all(stat.rpartition(") ")[2][:1] in "TtZX" for stat in stats)

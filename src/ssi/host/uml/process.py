@@ -14,6 +14,9 @@ from typing import IO
 
 PR_SET_CHILD_SUBREAPER = 36
 
+GONE_OR_HIDDEN = FileNotFoundError, ProcessLookupError, PermissionError
+"""The errors for a process that has ended, or whose PID another user has."""
+
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -56,7 +59,7 @@ def group_members(group: int) -> list[int]:
 
     def may_belong(pid: int) -> bool:
         # A hundred nodes have thousands of processes, and this call is far cheaper than the file.
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(*GONE_OR_HIDDEN):
             return os.getpgid(pid) == group
         return True
 
@@ -66,7 +69,7 @@ def group_members(group: int) -> list[int]:
 def list_family(pid: int) -> list[int]:
     """Return a process and its children: all of a living kernel, without a scan of /proc."""
     threads = Path(f"/proc/{pid}/task")
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(OSError):  # a sample that fails in any way must not end the cluster
         lists = [read_proc(pid, f"task/{thread.name}/children") for thread in threads.iterdir()]
         return [pid, *map(int, " ".join(lists).split())]
     return []
