@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Nodes come and go in any order, and the root outlives them all."""
+"""Nodes come and go, and the root outlives them all; tests/simulation/host has the orders."""
 
 from __future__ import annotations
 
@@ -7,31 +7,9 @@ import json
 
 import pytest
 
-from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
 
 OWN_CLUSTER = ()
-
-
-def ring(cluster: Cluster, *nodes: int) -> None:
-    """Wait until exactly `nodes` form one ring."""
-    wait_until(lambda: cluster.sees_all(*nodes), f"{nodes} are one")
-
-
-@pytest.mark.slow
-def test_any_nodes_in_any_order(ssi: Ssi) -> None:
-    with started(ssi, 1) as cluster:
-        number = str(cluster.number)
-        cluster.boot(5, 3)
-        ring(cluster, 1, 3, 5)
-        cluster.boot(2)
-        cluster.crash(1)
-        cluster.run(5, "sh", "-c", "echo without 1 >/root/order; sync /root/order")
-        ring(cluster, 2, 3, 5)
-        assert ssi.json("add", number, "1", "3-5")["nodes"] == [1, 4]
-        ring(cluster, 1, 2, 3, 4, 5)
-        assert {cluster.run(n, "cat", "/root/order") for n in range(1, 6)} == {"without 1\n"}
-        assert ssi.json("add", number, "1-5")["nodes"] == []
 
 
 def test_the_root_is_kept_until_a_fresh_start(ssi: Ssi) -> None:

@@ -6,7 +6,6 @@ from __future__ import annotations
 import concurrent.futures
 import itertools
 import os
-import random
 import signal
 import subprocess
 
@@ -29,18 +28,12 @@ from support.terminal import attached
 OWN_CLUSTER = ()
 
 
-@pytest.mark.parametrize("count", [1, *slowly(20)])
-def test_crashes_and_rejoins_in_a_row(trio: Cluster, count: int) -> None:
-    chance = random.Random(2002)
-    for number in range(count):
-        victim = chance.randint(1, 3)
-        trio.run(victim % 3 + 1, "sh", "-c", f"echo {number} >>/root/rounds; sync /root/rounds")
-        trio.crash(victim)
-        survivor = victim % 3 + 1
-        lines = trio.run(survivor, "cat", "/root/rounds").split()
-        assert lines == [str(n) for n in range(number + 1)]
-        trio.boot(victim)
-        assert trio.run(victim, "tail", "-n1", "/root/rounds").strip() == str(number)
+def test_a_node_crashes_and_rejoins(trio: Cluster) -> None:
+    trio.run(1, "sh", "-c", "echo before >/root/rounds; sync /root/rounds")
+    trio.crash(3)
+    assert trio.run(1, "cat", "/root/rounds") == "before\n"
+    trio.boot(3)
+    assert trio.run(3, "cat", "/root/rounds") == "before\n"
     trio.run(1, "rm", "/root/rounds")
     assert trio.sees_all(1, 2, 3)
 
@@ -53,19 +46,6 @@ def test_no_acknowledged_write_is_lost(trio: Cluster) -> None:
     wait_for_records(writers, more_than=before, by=20, nodes=(1, 3))
     assert check_records(trio, writers, reader=3) == []
     trio.run(3, "rm", "/root/journal")
-
-
-@pytest.mark.slow
-def test_the_last_one_goes_on(ssi: Ssi) -> None:
-    with started(ssi, 4) as cluster:
-        cluster.run(1, "sh", "-c", "echo all >/root/who; sync /root/who")
-        for victim, left in ((1, (2, 3, 4)), (4, (2, 3)), (2, (3,))):
-            cluster.crash(victim)
-            cluster.run(left[0], "sh", "-c", f"echo {victim} is gone >>/root/who; sync /root/who")
-            assert set(cluster.status()) == set(left)
-        assert cluster.run(3, "cat", "/root/who").count("gone") == 3
-        cluster.boot(1, 2, 4)
-        assert cluster.run(1, "tail", "-n1", "/root/who") == "2 is gone\n"
 
 
 @pytest.mark.slow

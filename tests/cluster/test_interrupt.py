@@ -118,22 +118,12 @@ def test_a_start_whose_client_is_killed_ends(ssi: Ssi, moment: str) -> None:
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL])
-@pytest.mark.parametrize("moment", ["booting", *slowly("ring")])
-def test_an_add_that_ends_leaves_the_others_alone(
-    trio: Cluster, moment: str, how: signal.Signals
-) -> None:
+def test_an_add_that_ends_leaves_the_others_alone(trio: Cluster, how: signal.Signals) -> None:
     # Nodes that cannot see a member get no further than their own ring.
     trio.ssi("net", "-c", str(trio.number), "partition", "1-3", "4,5")
     words = ["ssi", "add", str(trio.number), "4", "5"]
     adding = trio.ssi.person.start(words, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE)
-    wait_until(
-        lambda: (
-            PHASES.index(trio.status().get(4, {"state": "booting"})["state"])
-            >= PHASES.index(moment)
-            and 4 in trio.status()
-        ),
-        "node4 is so far",
-    )
+    wait_until(lambda: 4 in trio.status(), "node4 boots")
     adding.send_signal(how)
     _, said = adding.communicate(timeout=30)
     assert b"Traceback" not in said

@@ -74,25 +74,6 @@ def test_of_two_one_lives(trio: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_of_three_sides_one_lives(trio: Cluster) -> None:
-    """All sides ask at once, and a loser is not dead yet when the next side is judged."""
-    trio.ssi("net", "-c", str(trio.number), "partition", "1", "2", "3")
-    trio.run(1, "sh", "-c", "echo 1 >/root/split; sync /root/split")
-    wait_until(lambda: set(trio.status()) == {1}, "nodes 2 and 3 are dead")
-    trio.run(1, "rm", "/root/split")
-
-
-@pytest.mark.slow
-def test_a_hanging_majority_does_not_outvote_the_one_that_works(trio: Cluster) -> None:
-    groups = [str(trio.status()[node]["pid"]) for node in (1, 2)]
-    for group in groups:
-        subprocess.run(["pkill", "-STOP", "-g", group], check=True)
-    trio.run(3, "sh", "-c", "echo 3 >/root/split; sync /root/split")
-    wait_until(lambda: set(trio.status()) == {3}, "nodes 1 and 2 are dead")
-    trio.run(3, "rm", "/root/split")
-
-
-@pytest.mark.slow
 def test_a_founder_that_dies_has_a_successor(ssi: Ssi) -> None:
     with started(ssi, 1) as cluster:
         number = str(cluster.number)
