@@ -10,7 +10,7 @@ import pytest
 
 from simulation.host.wires import Line
 from simulation.host.world import simulate
-from ssi.common.hostmessages import Fence, Log
+from ssi.common.hostmessages import Fence, FenceRecorded, Log
 from ssi.common.nodes import FEW
 from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
 from ssi.host.cluster.requests import Add, Remove, Start, Status, Stop
@@ -101,6 +101,25 @@ async def test_the_last_one_goes_on(world):
         await world.wait_whole(*left, within_s=5)
     await world.do(Add([1, 2, 4]))
     await world.wait_whole(1, 2, 3, 4)
+
+
+@simulated
+async def test_the_answer_to_a_slow_agent_holds_back_the_boot_after_next(world):
+    await start(world, 2)
+    line, second = world.latest[1].virtual.fence, world.latest[2]
+    answers = []
+    line.post = lambda answer: answers.append((answer.id, second.may_write))
+    world.latest[1].locks.stalls_until_s = math.inf
+    line.feed(Fence(2, "slow", age_s=3600))
+    await asyncio.sleep(20)
+    assert not answers
+    await world.do(Remove([2]))
+    assert answers == [("slow", False)]
+    world.ask(Add([2]))
+    await asyncio.sleep(RECORD_S / 2)
+    assert not world.latest[2].locks
+    line.feed(FenceRecorded(2))
+    await world.wait(lambda: world.latest[2].locks, "node2 is not admitted", 5)
 
 
 @pytest.mark.parametrize("stage", [Stage.BOOTING, Stage.RING], ids=lambda stage: stage.name)

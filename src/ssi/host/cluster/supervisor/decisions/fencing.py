@@ -45,9 +45,8 @@ def advance(state: State) -> None:
     for fence in state.fences:
         if fence.requester.is_gone:
             fence.step = FenceStep.DONE
-        if fence.step is FenceStep.NEXT_BOOT and not state.arbiter.has_locks(fence.request.node):
-            state.emit(Tell(fence.requester.number, Fenced(fence.request.id)))
-            fence.step = FenceStep.DONE
+        if fence.step is FenceStep.NEXT_BOOT:
+            _check_next_boot(state, fence)
         if fence.step is FenceStep.VERDICT:
             _judge(state, fence)
         if fence.step is FenceStep.DEATH and (fence.victim is None or fence.victim.is_gone):
@@ -64,6 +63,16 @@ def _is_for_earlier_boot(state: State, request: Fence) -> bool:
 
 def _note(state: State, requester: int, victim: int, verdict: str) -> None:
     state.emit(Note(f"node{requester} asks to fence node{victim}: {verdict}"))
+
+
+def _check_next_boot(state: State, fence: OpenFence) -> None:
+    """Go on if the victim's new boot ends, too."""
+    victim = fence.request.node
+    if not state.arbiter.has_locks(victim):
+        # A node that stands without locks is a still later boot.
+        if not state.arbiter.is_standing(victim):
+            fence.victim = state.members.get(victim)
+        fence.step = FenceStep.DEATH
 
 
 def _judge(state: State, fence: OpenFence) -> None:
