@@ -7,8 +7,6 @@ So a page that sleeps, or a slow network, fills no buffer and gets no stale pict
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
-from typing import Any
 
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
@@ -42,15 +40,3 @@ class Channel:
             if "used" not in message:
                 return message
             self._used.set()
-
-
-async def race(*works: Coroutine[Any, Any, object]) -> None:
-    """Run all works until the first work ends; raises that work's error."""
-    tasks = [asyncio.create_task(work) for work in works]
-    try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        done.pop().result()
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)

@@ -9,7 +9,8 @@ import contextlib
 from ssi.common.wire import Message
 from ssi.host.cluster.client.access import HostAccess
 from ssi.host.cluster.history import ClusterLogs
-from ssi.web.channel import Channel, race
+from ssi.host.racing import race
+from ssi.web.channel import Channel
 
 MAX_LINES = 1000
 POLL_S = 1.0

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from ssi.common import wire
 from ssi.common.wire import Message
 from ssi.host.cluster.client.access import HostAccess
+from ssi.host.racing import race
 from ssi.monitor.listing import (
     Choice,
     ProcessRow,
@@ -22,7 +23,7 @@ from ssi.monitor.listing import (
 from ssi.monitor.picture import Contact, Picture
 from ssi.monitor.services import list_services
 from ssi.monitor.tour import Tour
-from ssi.web.channel import Channel, race
+from ssi.web.channel import Channel
 
 ALIVE_S = 4.0
 

@@ -15,7 +15,8 @@ from ssi.host.cluster.client.access import HostAccess
 from ssi.host.cluster.client.asking import connect
 from ssi.host.cluster.client.running import running
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
-from ssi.web.channel import Channel, race
+from ssi.host.racing import race
+from ssi.web.channel import Channel
 
 SHELL = (*tools.SHELL, "-i")
 """No login shell: the first login of root asks for a new password."""
