@@ -16,7 +16,6 @@ from ssi.host.paths import TOP
 REFERENCE = TOP / "docs/reference"
 PRINTERS = {"print_json", "call.emit", "_emit"}
 COMPUTED = {
-    "`ssi fault`",
     "an item of `links`",
     "`cluster -V NODE`",
     "`loads`: a list",

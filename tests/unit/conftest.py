@@ -5,10 +5,13 @@ from __future__ import annotations
 
 import gc
 import os
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
+from support.scripted import Scripted
 
 EACH_S = 180
 """Some tests wait 30 s on purpose, and a busy host needs minutes to compile all programs."""
@@ -47,3 +50,22 @@ def nothing_is_left() -> Iterator[None]:
         gc.collect()  # an unreachable object may hold a descriptor
         new = {fd: what for fd, what in _descriptors().items() if descriptors.get(fd) != what}
     assert not new, f"descriptors left: {new}"
+
+
+@pytest.fixture
+def empty_home(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """The home and current directory of a user without clusters, images or settings."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as home:  # short enough for a socket
+        for name in "HOME", "XDG_RUNTIME_DIR":
+            monkeypatch.setenv(name, home)
+        for name in "XDG_STATE_HOME", "XDG_CACHE_HOME", "SSH_AUTH_SOCK", "DISPLAY", "TMUX":
+            monkeypatch.delenv(name, raising=False)
+        monkeypatch.chdir(home)
+        yield Path(home)
+
+
+@pytest.fixture
+def scripted(empty_home: Path) -> Iterator[Scripted]:  # noqa: ARG001
+    """The control socket of that user's cluster 10001."""
+    with Scripted(10001) as server:
+        yield server

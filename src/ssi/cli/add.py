@@ -4,13 +4,11 @@
 from __future__ import annotations
 
 import argparse
-import os
 
 from ssi.cli import windows
 from ssi.cli.output import add_json, print_json
-from ssi.cli.request import show_phase, split_cluster
-from ssi.host.cluster.client import asking
-from ssi.host.cluster.requests import Add, AddOn
+from ssi.cli.request import split_cluster
+from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.spec import choose_running
 from ssi.host.far.placement import parse_host
 
@@ -36,10 +34,8 @@ def run(args: argparse.Namespace) -> int:
     cluster, nodes = split_cluster(args.words)
     windows.check(args.console)
     place = choose_running(cluster)
-    ssh_agent = os.environ.get("SSH_AUTH_SOCK")
-    request = AddOn(nodes, ssh_agent, args.host) if args.host else Add(nodes, ssh_agent)
-    answer = asking.ask(place, request, show_phase)
+    answer = add_nodes(place, nodes, args.host)
     if args.json:
-        print_json({"id": place.id, "nodes": answer["nodes"]})
-    windows.open_windows(place.id, answer["nodes"], args.console)
-    return 1 if answer.get("failed") else 0
+        print_json({"id": place.id, "nodes": answer.nodes})
+    windows.open_windows(place.id, answer.nodes, args.console)
+    return 1 if answer.failed else 0

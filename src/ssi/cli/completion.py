@@ -132,9 +132,8 @@ def _mark_completed(parser: argparse.ArgumentParser) -> None:
 def _running_nodes() -> set[int]:
     nodes: set[int] = set()
     for place in list_running():
-        with contextlib.suppress(SsiError):
-            answer = ask(place, Status(), timeout_s=ANSWERS_WITHIN_S)
-            nodes |= {int(node["node"]) for node in answer["nodes"]}
+        with contextlib.suppress(SsiError):  # no error may disturb the prompt
+            nodes.update(ask(place, Status(), timeout_s=ANSWERS_WITHIN_S).running)
     return nodes
 
 

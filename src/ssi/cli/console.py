@@ -14,7 +14,7 @@ from ssi.cli.output import talk
 from ssi.cli.request import cluster_option, list_nodes, require_node
 from ssi.common.errors import NodeLost
 from ssi.common.nodes import parse_node
-from ssi.host.cluster.client.attach import ConsoleEnd, attach_console
+from ssi.host.cluster.client.attach import attach_console
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 
 REBOOT_S = 180.0
@@ -31,8 +31,8 @@ def run(args: argparse.Namespace) -> int:
     require_node(place, node)
     if sys.stdin.isatty():
         talk(f"Console of node{node}; Ctrl-] detaches")
-    while (end := attach_console(place, node)) is not ConsoleEnd.LEFT:
-        if end is ConsoleEnd.LOST:
+    while (end := attach_console(place, node)).lost:
+        if not end.reboots:
             raise NodeLost(f"node{node} has ended")
         talk(f"\nnode{node} reboots")
         _wait_up(place, node)

@@ -36,7 +36,7 @@ def run(args: argparse.Namespace) -> int:
         Injected().after(words)  # a usage error needs no running cluster
     answer = ask(choose_running(args.cluster), Fault(commands))
     if args.json:
-        print_json({key: answer[key] for key in ("network", "nodes")})
+        print_json({"network": answer.network.to_json(), "nodes": answer.nodes})
     else:
-        print_line("\n".join(answer["faults"]) or "no faults")
+        print_line("\n".join(Injected(answer.network, answer.nodes).render()) or "no faults")
     return 0

@@ -13,12 +13,10 @@ from pathlib import Path
 
 from ssi.cli.build import building
 from ssi.cli.request import cluster_option, require_node
-from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.nodes import parse_node
 from ssi.host.build.kernel import add_types, fetch_sources, lacks_types
-from ssi.host.cluster.client.asking import ask
-from ssi.host.cluster.client.direct import connect
+from ssi.host.cluster.client.asking import Conversation, ask, reach
 from ssi.host.cluster.requests import Status, Steer
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.far.placement import MAIN
@@ -44,13 +42,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _find_kernel(place: ClusterPlace, node: int) -> tuple[int, Path]:
     """Return the process and the file of a node's kernel."""
     require_node(place, node)
-    [row] = (row for row in ask(place, Status())["nodes"] if row["node"] == node)
-    if row.get("host", MAIN) != MAIN:
-        raise SsiError(f"node{node} runs on {row['host']}; gdb needs a node of this host")
-    kernel = Path(f"/proc/{row['pid']}/exe").readlink()
+    [row] = (row for row in ask(place, Status()).nodes if row.node == node)
+    if row.host != MAIN:
+        raise SsiError(f"node{node} runs on {row.host}; gdb needs a node of this host")
+    kernel = Path(f"/proc/{row.pid}/exe").readlink()
     if not kernel.exists() or kernel.parent.samefile(place.state):  # the symbols are gone
         raise SsiError(f"the kernel of node{node} has been replaced", hint="restart the cluster")
-    return row["pid"], kernel
+    return row.pid, kernel
 
 
 def run(args: argparse.Namespace) -> int:
@@ -69,8 +67,8 @@ def run(args: argparse.Namespace) -> int:
         with building() as report:
             argv += ["-d", str(fetch_sources(kernel, report))]
     argv += ["-ex", f"attach {pid}", *args.words[args.words[:1] == ["--"] :]]
-    with connect(place.control) as control:
-        control.sendall(wire.encode(Steer(args.node).dump()))
-        wire.raise_error(wire.decode(control.recv(wire.MAX_LINE)))
+    control = reach(place)
+    with Conversation(control) as steering:
+        steering.ask(Steer(args.node))
         control.set_inheritable(True)
         os.execvpe("gdb", argv, {**os.environ, "SSI_CONTROL": str(control.fileno())})

@@ -5,16 +5,14 @@ from __future__ import annotations
 
 import argparse
 import time
-from typing import Any
 
 from ssi.cli.output import add_json, print_json, print_line
 from ssi.cli.settings import render_settings
 from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.nodes import fold_nodes
+from ssi.host.cluster.answers import ClusterStatus, PortStatus
 from ssi.host.cluster.client.asking import ask
-from ssi.host.cluster.disks.kept import measure_disks
-from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 from ssi.host.far.placement import MAIN
@@ -33,36 +31,43 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _describe(place: ClusterPlace, state: str, answer: wire.Message) -> dict[str, Any]:
-    # A supervisor of an older version does not send the last two fields.
+class _Listed(wire.Value):
+    """A cluster; one that does not run has an empty status."""
+
+    id: int
+    state: str
+    status: ClusterStatus = ClusterStatus(started=None, nodes=())
+
+
+def _describe(cluster: _Listed) -> dict[str, object]:
+    status = cluster.status
     return {
-        "id": place.id,
-        "state": state,
-        "started": answer.get("started"),
-        "nodes": answer.get("nodes", []),
-        "lost": answer.get("lost", []),
-        "published": answer.get("published", []),
-        **({"paused": answer["paused"]} if answer.get("paused") else {}),
+        "id": cluster.id,
+        "state": cluster.state,
+        "started": status.started,
+        "nodes": status.nodes,
+        "lost": status.lost,
+        "published": status.published,
+        **({"paused": status.paused} if status.paused else {}),
     }
 
 
-def _status(place: ClusterPlace) -> dict[str, Any]:
+def _status(place: ClusterPlace) -> _Listed:
     try:
-        return _describe(place, "running", ask(place, Status()))
+        return _Listed(place.id, "running", ask(place, Status()))
     except SsiError as error:
-        return _describe(place, f"crashed: {error}", {})
+        return _Listed(place.id, f"crashed: {error}")
 
 
-def _summarize(cluster: dict[str, Any]) -> tuple[object, ...]:
-    numbers = [node["node"] for node in cluster["nodes"]]
+def _summarize(cluster: _Listed) -> tuple[object, ...]:
+    numbers, started = cluster.status.running, cluster.status.started
     nodes = " ".join(map(str, numbers)) or "none"
     if len(nodes) > WIDEST:
         nodes = fold_nodes(numbers)
-    if "paused" in cluster:
-        nodes += f" ({cluster['paused']})"
-    state, started = cluster["state"], cluster["started"]
+    if cluster.status.paused:
+        nodes += f" ({cluster.status.paused})"
     date = time.strftime("%b %d %Y, %H:%M:%S %Z", time.localtime(started)) if started else "-"
-    return cluster["id"], nodes if state == "running" else state, date
+    return cluster.id, nodes if cluster.state == "running" else cluster.state, date
 
 
 def run(args: argparse.Namespace) -> int:
@@ -71,7 +76,9 @@ def run(args: argparse.Namespace) -> int:
     clusters = [_status(place) for place in running]
     stopped = [place for place in list_kept() if place not in running]
     if args.json:
-        print_json(clusters + [_describe(place, "stopped", {}) for place in stopped if args.all])
+        if args.all:
+            clusters += [_Listed(place.id, "stopped") for place in stopped]
+        print_json([*map(_describe, clusters)])
         return 0
     if clusters:
         _print_running(clusters, verbose=args.verbose)
@@ -87,6 +94,7 @@ def run(args: argparse.Namespace) -> int:
 
 def _print_stopped(places: list[ClusterPlace]) -> None:
     from ssi.cli.table import print_table  # noqa: PLC0415 - --json need not load rich
+    from ssi.host.cluster.disks.kept import measure_disks  # noqa: PLC0415 - nor asyncio
 
     rows = []
     for place in places:
@@ -96,14 +104,14 @@ def _print_stopped(places: list[ClusterPlace]) -> None:
     print_table(("ID", "State", "Size", "Snapshots", "Last settings"), rows)
 
 
-def _print_running(clusters: list[dict[str, Any]], *, verbose: bool) -> None:
+def _print_running(clusters: list[_Listed], *, verbose: bool) -> None:
     from ssi.cli.table import print_table  # noqa: PLC0415 - --json need not load rich
 
     print_line("The following clusters have been found:")
     print_table(("ID", "Nodes", "Date started"), map(_summarize, clusters))
     if verbose:
         print_line("")
-        is_spread = any(n.get("host", MAIN) != MAIN for one in clusters for n in one["nodes"])
+        is_spread = any(n.host != MAIN for one in clusters for n in one.status.nodes)
         headings = *NODE_HEADINGS, *(["Host"] if is_spread else []), "Trouble"
         print_table(headings, _list_nodes(clusters, hosts=is_spread))
         if published := _list_published(clusters):
@@ -112,47 +120,47 @@ def _print_running(clusters: list[dict[str, Any]], *, verbose: bool) -> None:
     _print_lost(clusters)
 
 
-def _print_lost(clusters: list[dict[str, Any]]) -> None:
+def _print_lost(clusters: list[_Listed]) -> None:
     """Print the nodes that died unexpectedly, and the command that restarts them."""
     for cluster in clusters:
-        lost = [wire.load(Loss, row) for row in cluster["lost"]]
+        lost = cluster.status.lost
         if not lost:
             continue
         print_line("")
         for loss in lost:
-            print_line(f"{cluster['id']}: {loss}")
+            print_line(f"{cluster.id}: {loss}")
         nodes = " ".join(str(loss.node) for loss in lost)
-        print_line(f"`ssi add {cluster['id']} {nodes}` restarts the lost nodes")
+        print_line(f"`ssi add {cluster.id} {nodes}` restarts the lost nodes")
 
 
-def _list_nodes(clusters: list[dict[str, Any]], *, hosts: bool) -> list[tuple[object, ...]]:
+def _list_nodes(clusters: list[_Listed], *, hosts: bool) -> list[tuple[object, ...]]:
     return [
         (
-            cluster["id"],
-            node["node"],
-            node["state"],
-            fold_nodes(node["ring"]),
-            "yes" if node["quorate"] else "no",
-            f"{node['view']}: {fold_nodes(node['members'])}",
-            "*" if node["init_node"] == node["node"] else "",
-            node["pid"],
-            *([node.get("host", MAIN)] if hosts else []),
-            node["trouble"],
+            cluster.id,
+            node.node,
+            node.state,
+            fold_nodes(node.ring),
+            "yes" if node.quorate else "no",
+            f"{node.view}: {fold_nodes(node.members)}",
+            "*" if node.init_node == node.node else "",
+            node.pid,
+            *([node.host] if hosts else []),
+            node.trouble,
         )
         for cluster in clusters
-        for node in cluster["nodes"]
+        for node in cluster.status.nodes
     ]
 
 
-def describe_target(published: dict[str, Any]) -> str:
+def describe_target(published: PortStatus) -> str:
     """Return where a published port leads."""
-    where = f"node{published['node']}" if published["node"] else "the cluster's address"
-    return f"port {published['inner_port']} of {where}"
+    where = f"node{published.node}" if published.node else "the cluster's address"
+    return f"port {published.inner_port} of {where}"
 
 
-def _list_published(clusters: list[dict[str, Any]]) -> list[tuple[object, ...]]:
+def _list_published(clusters: list[_Listed]) -> list[tuple[object, ...]]:
     return [
-        (cluster["id"], one["port"], describe_target(one))
+        (cluster.id, one.port, describe_target(one))
         for cluster in clusters
-        for one in cluster["published"]
+        for one in cluster.status.published
     ]

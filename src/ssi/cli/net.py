@@ -56,16 +56,15 @@ def run(args: argparse.Namespace) -> int:
         # Parse before the first request, so that a usage error needs no running cluster.
         parse_faults(words, Faults())
     place = choose_running(args.cluster)
-    answer = asking.ask(place, Net())
+    faults = asking.ask(place, Net()).faults
     if words != ["show"]:
-        faults = parse_faults(words, Faults.from_json(answer.get("faults")))
-        answer = asking.ask(place, Net(faults.to_json()))
+        faults = asking.ask(place, Net(parse_faults(words, faults).to_json())).faults
         named = {node for group in faults.groups for node in group}
         if absent := named - list_nodes(place):
             talk(f"node {fold_nodes(absent)} is not up: the partition applies once it starts")
     if args.json:
-        print_json(answer)
+        print_json({"is": "done", "faults": faults.to_json()})
         return 0
-    for line in render_faults(Faults.from_json(answer.get("faults"))):
+    for line in render_faults(faults):
         print_line(line)
     return 0

@@ -56,11 +56,14 @@ def run(args: argparse.Namespace) -> int:
                 hint="ports that lead to a node are given to `ssi start`",
             )
         Published.from_text(text)
-    request = Publish(ports, args.remove)
-    answer = ask(choose_running(cluster), request if ports else Status())
+    place = choose_running(cluster)
+    if ports:
+        published = ask(place, Publish(ports, args.remove)).published
+    else:
+        published = ask(place, Status()).published
     if args.json:
-        print_json(answer["published"])
+        print_json(published)
     elif not ports:
-        for one in answer["published"]:
-            print_line(f"{one['port']} leads to {describe_target(one)}")
+        for one in published:
+            print_line(f"{one.port} leads to {describe_target(one)}")
     return 0

@@ -7,10 +7,8 @@ import argparse
 import re
 from collections.abc import Sequence
 
-from ssi.cli.output import talk
 from ssi.common.errors import NodeLost, UsageError
-from ssi.common.nodes import MAX_NODE, parse_node, parse_nodes
-from ssi.common.wire import Message, get_int, get_objects
+from ssi.common.nodes import parse_node, parse_nodes
 from ssi.host.cluster.client import asking
 from ssi.host.cluster.spec import ClusterPlace, choose_running, parse_cluster
 
@@ -32,8 +30,7 @@ def list_nodes(place: ClusterPlace) -> set[int]:
     """Return the nodes of a cluster that run."""
     from ssi.host.cluster.requests import Status  # noqa: PLC0415 - `ssi exec` rarely needs it
 
-    answer = asking.ask(place, Status())
-    return {get_int(node, "node", 1, MAX_NODE) for node in get_objects(answer, "nodes")}
+    return set(asking.ask(place, Status()).running)
 
 
 def require_node(place: ClusterPlace, node: int) -> None:
@@ -69,9 +66,3 @@ def split_cluster(operands: Sequence[str]) -> tuple[int | None, list[int]]:
 def read_nodes(operand: str) -> frozenset[int]:
     """Return the nodes that `operand` names: ``1``, ``node1``, ``1-3,7``."""
     return parse_nodes(operand) if {"-", ","} & set(operand) else frozenset({parse_node(operand)})
-
-
-def show_phase(message: Message) -> None:
-    """Notify the user when a node is up."""
-    if message.get("is") == "phase" and message.get("phase") == "ready":
-        talk(f"node{message.get('node')} is up")

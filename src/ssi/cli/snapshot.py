@@ -10,19 +10,19 @@ rm NAME        delete a snapshot
 from __future__ import annotations
 
 import argparse
-import os
 import time
 
 from ssi.cli import start
 from ssi.cli.output import add_json, confirm, print_json, print_line
-from ssi.cli.request import cluster_option, show_phase
+from ssi.cli.request import cluster_option
 from ssi.cli.table import print_table
 from ssi.common.errors import UsageError
-from ssi.common.wire import Message
+from ssi.host.cluster.answers import ClusterStatus
 from ssi.host.cluster.client import snapshots
+from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.liveness import listens
-from ssi.host.cluster.requests import AddOn, Publish, Status
+from ssi.host.cluster.requests import Publish, Status
 from ssi.host.cluster.spec import ClusterPlace, choose_kept
 
 
@@ -63,7 +63,7 @@ def _restore(args: argparse.Namespace, place: ClusterPlace) -> int:
     if not status:
         return 0
     start.add_arguments(parser := argparse.ArgumentParser())
-    words = ["--again", "--no-file", f"--cluster={place.id}", f"--owner={status.get('owner', 0)}"]
+    words = ["--again", "--no-file", f"--cluster={place.id}", f"--owner={status.owner}"]
     words.append("--console=none")
     if args.json:
         words.append("--json")
@@ -71,28 +71,26 @@ def _restore(args: argparse.Namespace, place: ClusterPlace) -> int:
     return failed or _repeat_additions(place, status)
 
 
-def _repeat_additions(place: ClusterPlace, before: Message) -> int:
+def _repeat_additions(place: ClusterPlace, before: ClusterStatus) -> int:
     """Publish the ports, and boot the nodes, that the cluster had got since its start."""
     now, failed = ask(place, Status()), False
     for remove, has, lacks in (True, now, before), (False, before, now):
         if ports := _list_ports(has) - _list_ports(lacks):
             ask(place, Publish(sorted(ports), remove))
-    up = {row["node"] for row in now["nodes"]}
-    added = {row["node"]: row["host"] for row in before["nodes"] if row["node"] not in up}
+    added = {row.node: row.host for row in before.nodes if row.node not in now.running}
     for host in sorted({*added.values()}):
         nodes = [node for node in added if added[node] == host]
-        request = AddOn(nodes, os.environ.get("SSH_AUTH_SOCK"), host)
-        failed |= bool(ask(place, request, show_phase).get("failed"))
+        failed |= bool(add_nodes(place, nodes, host).failed)
     return int(failed)
 
 
-def _list_ports(status: Message) -> set[str]:
+def _list_ports(status: ClusterStatus) -> set[str]:
     """Return the cluster's published ports, as `ssi publish` takes them."""
     ports = set()
-    for row in status["published"]:
-        if not row["node"]:
-            outer, slash, protocol = row["port"].partition("/")
-            ports.add(f"{outer}:{row['inner_port']}{slash}{protocol}")
+    for row in status.published:
+        if not row.node:
+            outer, slash, protocol = row.port.partition("/")
+            ports.add(f"{outer}:{row.inner_port}{slash}{protocol}")
     return ports
 
 

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from ssi.cli import windows
 from ssi.cli.output import add_json, print_json, print_line, talk
-from ssi.cli.request import show_phase
 from ssi.cli.settings import SWAP_MB, choose_token, complete, render_settings
 from ssi.common.addresses import CLUSTER_ADDRESS, parse_cluster_address
 from ssi.common.errors import SsiError, UsageError
@@ -294,7 +293,7 @@ def run(args: argparse.Namespace) -> int:
     windows.check(args.console)
     request = _prepare(request, project, last)
     explicit_root = bool(args.root or (config.root and not (project and project.root)))
-    place, nodes, notes = start_cluster(request, show_phase, explicit_root=explicit_root)
+    place, nodes, notes = start_cluster(request, explicit_root=explicit_root)
     if last and last.nodes and not args.again:
         before = render_settings(last)
         if before != render_settings(place.read_spec() or last):

@@ -90,8 +90,8 @@ def _stop_nodes(
     place: ClusterPlace, nodes: Collection[int], timeout_s: float | None
 ) -> tuple[list[int], list[object]]:
     """Stop some nodes; return the nodes that had to be killed, and the ended processes."""
-    staying = (row for row in ask(place, Status())["nodes"] if row["node"] not in nodes)
-    if all(row.get("host", MAIN) != MAIN for row in staying):
+    staying = (row for row in ask(place, Status()).nodes if row.node not in nodes)
+    if all(row.host != MAIN for row in staying):
         raise SsiError(
             "no node on this host would be left to serve the root",
             hint=f"first add one with `ssi add NODE --host {MAIN}`",

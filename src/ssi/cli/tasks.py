@@ -21,6 +21,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the stacks."""
-    for line in ask(choose_running(args.cluster), Tasks(args.node))["text"].splitlines():
+    for line in ask(choose_running(args.cluster), Tasks(args.node)).text.splitlines():
         print_line(make_printable(line))
     return 0

@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
+import io
 import json
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -13,13 +15,13 @@ from typing import Any, ClassVar, Self
 
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.logline import now_us, render_time
-from ssi.common.wire import Message
-from ssi.host.cluster.client.direct import talking
-from ssi.host.cluster.requests import Discard, Disown, Fault, Remove, Request, Status
+from ssi.host.cluster.client.asking import Conversation
+from ssi.host.cluster.requests import A, Answered, Discard, Disown, Fault, Remove, Status
 from ssi.host.disk import try_lock
 from ssi.host.paths import cache_dir, state_dir
 from ssi.host.scripts import read_script
 from ssi.testing.command import run_ssi
+from ssi.testing.errors import reach_running
 from ssi.testing.job import Job, render_tail
 from ssi.testing.node import Node
 from ssi.testing.waiting import wait_until
@@ -149,9 +151,9 @@ class Cluster:
             *words, XDG_STATE_HOME=str(self._state.parent), XDG_CACHE_HOME=str(self._cache.parent)
         )
 
-    def _ask(self, request: Request) -> Message:
-        with talking(self.control) as ask:
-            return ask(request)
+    def _ask(self, request: Answered[A]) -> A:
+        with Conversation(reach_running(self.control), io.StringIO()) as conversation:
+            return conversation.ask(request)
 
     # -- nodes -----------------------------------------------------------------------------------
 
@@ -161,7 +163,7 @@ class Cluster:
 
     def status(self) -> dict[int, dict[str, Any]]:
         """Return the nodes that run, by their numbers, as `ssi ls --json` describes them."""
-        return {row["node"]: row for row in self._ask(Status())["nodes"]}
+        return {row.node: dataclasses.asdict(row) for row in self._ask(Status()).nodes}
 
     def crash(self, *nodes: Node | int) -> None:
         """Cut the power of these nodes at once. The cluster may be left without any node."""

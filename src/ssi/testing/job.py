@@ -13,12 +13,11 @@ import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from ssi.common import packets, wire
+from ssi.common import packets
 from ssi.common.errors import NodeLost, SsiError
-from ssi.common.packets import Kind, Packet, Used
-from ssi.host.cluster.client.direct import connect
-from ssi.host.cluster.client.remote import Answers
-from ssi.host.cluster.requests import Exec
+from ssi.common.packets import Kind
+from ssi.host.cluster.client.execution import Ending, Execution, encode_exec
+from ssi.testing.errors import reach_running
 from ssi.testing.waiting import WAIT_S
 
 TAIL_LINES = 30
@@ -58,16 +57,13 @@ class Job:
         self.error: SsiError | None = None
         """Why the command has no status of its own."""
         self._outputs = {Kind.STDOUT: bytearray(), Kind.STDERR: bytearray()}
-        self._input = bytearray()
-        self._ends_input = False
-        self._credit = packets.WINDOW
+        self._execution = Execution(self._send)
         self._changed = threading.Condition()
         if not args or any("\0" in word for word in (*prefix, *args)):
             raise ValueError("the command is empty, or has a null character")
-        how = {"ramdisk": ramdisk, "counted": False, "environment": environment or {}}
-        run = packets.encode_run([*prefix, *args], how)
-        self._connection = connect(control)
-        self._send(wire.encode(Exec(node).dump()) + run)
+        request = encode_exec(node, [*prefix, *args], ramdisk=ramdisk, environment=environment)
+        self._connection = reach_running(control)
+        self._send(request)
         threading.Thread(target=self._follow, daemon=True).start()
 
     def __str__(self) -> str:
@@ -86,9 +82,7 @@ class Job:
     def write(self, data: str | bytes, *, close: bool = False) -> None:
         """Give the command input without waiting; with `close`, its input ends there."""
         with self._changed:
-            self._input += data.encode() if isinstance(data, str) else data
-            self._ends_input |= close
-            self._feed()
+            self._execution.write(data.encode() if isinstance(data, str) else data, close=close)
 
     def poll(self) -> int | None:
         """Return the exit status, or None while the command runs."""
@@ -120,7 +114,7 @@ class Job:
 
     def send_signal(self, number: int) -> None:
         """Send a signal to the command's process group, unless the command has ended."""
-        self._send(packets.encode_numbers(Kind.SIGNAL, number))
+        self._execution.send_signal(number)
 
     def terminate(self) -> None:
         """Send SIGTERM."""
@@ -132,43 +126,30 @@ class Job:
 
     def hang_up(self) -> None:
         """Stop listening; a command that still runs gets SIGHUP."""
-        with self._changed, contextlib.suppress(OSError):
-            self._connection.shutdown(socket.SHUT_RDWR)
+        with self._changed:
+            if self.returncode is None:
+                self._connection.shutdown(socket.SHUT_RDWR)
 
     def _send(self, data: bytes) -> None:
         with self._changed, contextlib.suppress(ConnectionError):  # the thread reports the loss
             if self.returncode is None:
                 self._connection.sendall(data)
 
-    def _feed(self) -> None:
-        while chunk := bytes(self._input[: min(self._credit, packets.CHUNK)]):
-            del self._input[: len(chunk)]
-            self._credit -= len(chunk)
-            self._send(Packet(Kind.STDIN, 0, chunk).encode())
-        if self._ends_input and not self._input:
-            self._ends_input = False
-            self._send(Packet(Kind.STDIN, 0, b"").encode())
-
-    def _receive(self) -> wire.Message:
-        """Take the command's packets; return the last one's message."""
-        answers, used = Answers(), {kind: Used(kind, self._send) for kind in self._outputs}
-        while True:
-            for packet in answers.feed(self._connection.recv(packets.CHUNK)):
-                if packet.kind is Kind.ENDED:
-                    return wire.decode(packet.data)
-                with self._changed:
-                    if packet.kind is Kind.CREDIT:
-                        self._credit += packets.parse_numbers(packet)[1]
-                        self._feed()
-                    elif packet.kind in used:
-                        self._outputs[packet.kind] += packet.data
-                        used[packet.kind].add(len(packet.data))
+    def _receive(self) -> Ending:
+        """Collect the command's output until its end."""
+        while (ending := self._execution.ending) is None:
+            received = self._connection.recv(packets.CHUNK)
+            with self._changed:
+                for event in self._execution.receive(received):
+                    if not isinstance(event, str):
+                        kind, data = event
+                        self._outputs[kind] += data
                         self._changed.notify_all()
+        return ending
 
     def _follow(self) -> None:
         try:
-            wire.raise_error(ended := self._receive())
-            status, why = ended["status"], ended["why"]
+            status, why, _ = self._receive()
             if status is None:
                 raise SsiError(why)
         except (SsiError, OSError) as error:

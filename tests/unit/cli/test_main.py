@@ -36,11 +36,12 @@ def test_what_is_asked_often_loads_no_more_than_it_needs(verb: str) -> None:
     assert done.stdout.split() == []
 
 
-def test_exec_does_without_asyncio() -> None:
+@pytest.mark.parametrize("verb", ["exec", "ls", "add", "rm", "net", "fault"])
+def test_a_plain_request_does_without_asyncio(verb: str) -> None:
     """asyncio takes as long to load as all the rest, and scripts run many commands."""
     script = SHOW.replace('"rich"', '"asyncio"')
     done = subprocess.run(
-        [sys.executable, "-P", "-c", script, "exec"],
+        [sys.executable, "-P", "-c", script, verb],
         capture_output=True,
         text=True,
         check=True,

@@ -3,33 +3,30 @@
 
 from __future__ import annotations
 
-from typing import Any
+import contextlib
 
 import pytest
 
-from ssi.cli import publish
 from ssi.cli.main import main
 from ssi.host.cluster.requests import Publish
+from support.scripted import Scripted
 
 
 @pytest.mark.parametrize(
-    ("words", "cluster", "ports"),
+    ("words", "ports"),
     [
-        (["8080:80"], None, ["8080:80"]),
-        (["10002", "8080:80", "53/udp"], 10002, ["8080:80", "53/udp"]),
-        (["10080"], None, ["10080"]),
-        (["-c", "10002", "10080", "10081"], 10002, ["10080", "10081"]),
-        (["20000", "20001"], None, ["20000", "20001"]),
+        (["8080:80"], ["8080:80"]),
+        (["10001", "8080:80", "53/udp"], ["8080:80", "53/udp"]),
+        (["10080"], ["10080"]),
+        (["-c", "10001", "10080", "10081"], ["10080", "10081"]),
+        (["20000", "20001"], ["20000", "20001"]),
     ],
 )
-def test_tells_clusters_from_ports(
-    words: list[str], cluster: int | None, ports: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    asked: list[tuple[Any, ...]] = []
-    monkeypatch.setattr(publish, "choose_running", lambda number: number)
-    monkeypatch.setattr(publish, "ask", lambda *what: asked.append(what))
-    assert main(["publish", *words]) == 0
-    assert asked == [(cluster, Publish(ports, remove=False))]
+def test_tells_clusters_from_ports(words: list[str], ports: list[str], scripted: Scripted) -> None:
+    scripted.answer("publish", published=[])
+    with Scripted(10002) if "10001" in words else contextlib.nullcontext():
+        assert main(["publish", *words]) == 0
+    assert [*map(Publish.match, scripted.requests)] == [Publish(ports, remove=False)]
 
 
 @pytest.mark.parametrize("word", ["x", "80@1", "80@cluster", "0", "80:80:80"])

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import io
 import os
 import resource
@@ -195,17 +194,18 @@ def test_a_link_in_the_stream_is_no_way_out(tmp_path: Path) -> None:
         ([("notes/a", tarfile.REGTYPE, "")], False),
     ],
 )
-def test_the_host_takes_only_what_it_has_asked_for(tmp_path, monkeypatch, members, recursive):
-    def answer(_place, _node, _argv, manner):
-        with contextlib.suppress(BrokenPipeError):
-            os.write(manner.streams[1], archive(*members))
-        return 0
+def test_the_host_takes_only_what_it_has_asked_for(tmp_path, scripted, members, recursive):
+    def answer(caller):
+        caller.print(archive(*members))
+        caller.end()
 
-    monkeypatch.setattr(copying, "run_command", answer)
+    scripted.scripts["exec"] = answer
     if len(members) == 1 and "/" in members[0][0]:
         (tmp_path / "notes").mkdir()
     before = set(tmp_path.rglob("*"))
-    assert copying.copy_out(None, 1, ["/srv/notes"], str(tmp_path), recursive=recursive) == 1
+    assert (
+        copying.copy_out(scripted.place, 1, ["/srv/notes"], str(tmp_path), recursive=recursive) == 1
+    )
     made = [path.name for path in set(tmp_path.rglob("*")) - before]
     assert made == ["notes"] * (len(members) - 1)
 

@@ -4,9 +4,9 @@
 from __future__ import annotations
 
 import os
-import socket
 import time
 
+from ssi.host.cluster.connection import open_control
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.disk import try_lock
 
@@ -25,11 +25,10 @@ def holds_lock(place: ClusterPlace) -> bool:
 
 def listens(place: ClusterPlace) -> bool:
     """Return whether a supervisor listens at the cluster's socket."""
-    with socket.socket(socket.AF_UNIX) as probe:
-        try:
-            probe.connect(os.fspath(place.control))
-        except OSError:
-            return False
+    try:
+        open_control(place.control).close()
+    except OSError:
+        return False
     return True
 
 

@@ -7,10 +7,25 @@ A new `ssi` may meet an older supervisor: kinds and field names stay, and a new 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar, Generic, TypeVar, get_args
 
 from ssi.common.nodes import NodeNumber
 from ssi.common.tagged import Tagged
+from ssi.common.wire import Message
+from ssi.host.cluster.answers import (
+    Answer,
+    ClusterStatus,
+    ClusterStopped,
+    Detached,
+    InjectedFaults,
+    NetFaults,
+    NodesBooted,
+    NodesCrashed,
+    PublishedPorts,
+    TaskStacks,
+)
+
+A = TypeVar("A", bound=Answer)
 
 
 class Request(Tagged):
@@ -19,14 +34,24 @@ class Request(Tagged):
     TAG: ClassVar[str] = "do"
 
 
-class Start(Request, kind="start"):
+class Answered(Request, Generic[A]):
+    """A request whose answer is an A."""
+
+    @classmethod
+    def load_answer(cls, message: Message) -> A:
+        """Return the answer in `message`, or raise ProtocolError."""
+        kind: type[A] = get_args(cls.__orig_bases__[0])[0]  # type: ignore[attr-defined]
+        return kind.load(message)
+
+
+class Start(Answered[NodesBooted], kind="start"):
     """Boot the cluster's first nodes."""
 
     nodes: Sequence[NodeNumber]
     hosts: Mapping[NodeNumber, str] | None = None
 
 
-class Add(Request, kind="add"):
+class Add(Answered[NodesBooted], kind="add"):
     """Boot further nodes, each on its former host."""
 
     nodes: Sequence[NodeNumber]
@@ -40,7 +65,7 @@ class AddOn(Add, kind="add-on"):
     host: str = ""
 
 
-class Remove(Request, kind="rm"):
+class Remove(Answered[NodesCrashed], kind="rm"):
     """Crash nodes."""
 
     nodes: Sequence[NodeNumber]
@@ -48,27 +73,27 @@ class Remove(Request, kind="rm"):
     """Whether the supervisor goes on without any node."""
 
 
-class Stop(Request, kind="stop"):
+class Stop(Answered[ClusterStopped], kind="stop"):
     """Have all nodes leave in order, and kill the late ones."""
 
     within_s: Annotated[int, range(3601)] | None = None
 
 
-class Status(Request, kind="status"):
+class Status(Answered[ClusterStatus], kind="status"):
     """Return the state of the nodes."""
 
 
-class Facts(Request, kind="facts"):
+class Facts(Answered[Answer], kind="facts"):
     """Send the host's facts whenever they change."""
 
 
-class Net(Request, kind="net"):
+class Net(Answered[NetFaults], kind="net"):
     """Return the network's faults, after replacing them with `faults`, if given."""
 
     faults: dict[str, Any] | None = None
 
 
-class Fault(Request, kind="fault"):
+class Fault(Answered[InjectedFaults], kind="fault"):
     """Carry out commands of `ssi fault` as one change; return the faults."""
 
     commands: Sequence[Sequence[str]]
@@ -76,33 +101,33 @@ class Fault(Request, kind="fault"):
     """A name for these commands, which replace the earlier commands of that name."""
 
 
-class Pause(Request, kind="pause"):
+class Pause(Answered[Answer], kind="pause"):
     """Pause the cluster, or let it go on."""
 
     paused: bool
 
 
-class Steer(Request, kind="steer"):
+class Steer(Answered[Answer], kind="steer"):
     """Pauses follow, each with an answer; the cluster goes on when the client ends."""
 
     debugged: NodeNumber | None = None
 
 
-class Tasks(Request, kind="tasks"):
+class Tasks(Answered[TaskStacks], kind="tasks"):
     """Return the stacks of a node's ssid."""
 
     node: NodeNumber
 
 
-class Disown(Request, kind="disown"):
+class Disown(Answered[Answer], kind="disown"):
     """Let the cluster and its running commands outlive the owner."""
 
 
-class Discard(Request, kind="discard"):
+class Discard(Answered[Answer], kind="discard"):
     """End the cluster at once, and delete it."""
 
 
-class Publish(Request, kind="publish"):
+class Publish(Answered[PublishedPorts], kind="publish"):
     """Publish or withdraw ports."""
 
     ports: Sequence[str]
@@ -115,7 +140,7 @@ class Exec(Request, kind="exec"):
     node: NodeNumber
 
 
-class Attach(Request, kind="console"):
+class Attach(Answered[Detached], kind="console"):
     """Attach to a console; with `past`, its recent output comes first."""
 
     node: NodeNumber

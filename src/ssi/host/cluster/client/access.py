@@ -4,18 +4,30 @@
 from __future__ import annotations
 
 import asyncio
+import io
+import sys
 from collections.abc import Callable, Sequence
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import parse_node
 from ssi.common.wire import Message
-from ssi.host.cluster.client.asking import connect, converse
+from ssi.host.cluster.client.asking import ask_async
 from ssi.host.cluster.client.running import running
-from ssi.host.cluster.requests import Add, Facts, Fault, Net, Remove, Request, Status
+from ssi.host.cluster.requests import A, Add, Answered, Facts, Fault, Net, Remove, Status
 from ssi.host.cluster.spec import ClusterPlace
-from ssi.host.net.faults import Faults, parse_faults
+from ssi.host.net.faults import parse_faults
 from ssi.monitor.access import Access, ClusterEnded, HostFacts, OnOutput
+
+
+class _Unshown(io.StringIO):
+    """Drops remarks: a monitor shows losses itself, so its user counts as told."""
+
+    def write(self, text: str, /) -> int:
+        return len(text)
+
+    def isatty(self) -> bool:
+        return sys.stderr.isatty()
 
 
 class HostAccess(Access):
@@ -24,6 +36,7 @@ class HostAccess(Access):
     def __init__(self, place: ClusterPlace) -> None:
         self.name = f"cluster {place.id}"
         self.place = place
+        self.remarks = _Unshown()
         self._changing_faults = asyncio.Lock()
 
     async def run(self, argv: Sequence[str], on_output: OnOutput, *, turn: int = 0) -> None:
@@ -31,31 +44,34 @@ class HostAccess(Access):
             status = await self._request(Status())
         except SsiError as error:
             raise ClusterEnded(f"{self.name} has ended") from error
-        if status.get("paused"):
-            raise NodeLost(status["paused"])
-        ready = [node["node"] for node in status["nodes"] if node["state"] == "ready"]
-        if not ready:
+        if status.paused:
+            raise NodeLost(status.paused)
+        if not (ready := status.ready):
             raise NodeLost("no node is up")
-        async with running(self.place, ready[turn % len(ready)], argv) as command:
+        async with running(self.place, ready[turn % len(ready)], argv, self.remarks) as command:
             async for data in command.read():
                 on_output(data)
 
     async def follow_host(self, on_facts: Callable[[HostFacts], None]) -> None:
-        async with connect(self.place) as line:
-            await converse(line, Facts(), lambda facts: on_facts(wire.load(HostFacts, facts)))
+        async def on_event(message: Message) -> None:
+            on_facts(wire.load(HostFacts, message))
+
+        await ask_async(self.place, Facts(), self.remarks, on_event)
 
     async def control(self, verb: str, *arguments: str) -> None:
-        if verb == "fault":
-            await self._request(Fault([arguments]))
-            return
-        if verb != "net":
-            nodes = [parse_node(text) for text in arguments]
-            await self._request({"add": Add, "rm": Remove}[verb](nodes))
-            return
-        async with self._changing_faults:
-            now = Faults.from_json((await self._request(Net())).get("faults"))
-            await self._request(Net(parse_faults(arguments, now).to_json()))
+        match verb:
+            case "add":
+                await self._request(Add([*map(parse_node, arguments)]))
+            case "rm":
+                await self._request(Remove([*map(parse_node, arguments)]))
+            case "fault":
+                await self._request(Fault([arguments]))
+            case "net":
+                async with self._changing_faults:
+                    now = await self._request(Net())
+                    await self._request(Net(parse_faults(arguments, now.faults).to_json()))
+            case _:
+                raise ValueError(verb)
 
-    async def _request(self, request: Request) -> Message:
-        async with connect(self.place) as line:
-            return await converse(line, request, lambda _: None, notices=False)
+    async def _request(self, request: Answered[A]) -> A:
+        return await ask_async(self.place, request, self.remarks)

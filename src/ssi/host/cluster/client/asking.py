@@ -1,96 +1,180 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Requests to a cluster's supervisor.
 
-asyncio is imported on demand: `ssi exec` does not need asyncio, whose import would double its time.
+`ask` blocks, and works in any thread, also below a running event loop. `ask_async` can be
+cancelled. The supervisor's notices, and the news that a node is up, go to a stream of `remarks`.
+If that is a terminal, the supervisor also reports the lost nodes that no user has heard of.
+
+asyncio and the requests are not imported here: they would double the time of `ssi exec`.
 """
 
 from __future__ import annotations
 
 import contextlib
+import socket
 import sys
-from collections.abc import AsyncIterator, Callable
-from typing import TYPE_CHECKING, Any
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import TYPE_CHECKING, Self, TextIO
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.wire import Message
+from ssi.host.cluster.connection import open_control
 from ssi.host.cluster.spec import ClusterPlace
 
 if TYPE_CHECKING:
     from ssi.common.line import Line
-    from ssi.host.cluster.requests import Request
+    from ssi.host.cluster.requests import A, Answered, Request
 
-OnEvent = Callable[[Message], None]
+UNDO_S = 2.0
+"""A client that leaves waits so long for the supervisor to undo an unfinished request."""
 
 
-def explain_missing(place: ClusterPlace, error: OSError) -> SsiError:
-    """Return the error for a cluster whose supervisor cannot be reached."""
-    return SsiError(
-        f"cluster {place.id} has no supervisor ({error.strerror})",
-        hint="`ssi clean` removes the leftovers of a crash",
-    )
+class SupervisorEnded(NodeLost):
+    """The connection has ended before the answer."""
+
+    def __init__(
+        self,
+        message: str = "the supervisor ended during the request",
+        *,
+        hint: str | None = "see `ssi ls`",
+    ) -> None:
+        super().__init__(message, hint=hint)
+
+
+def reach(place: ClusterPlace, timeout_s: float | None = None) -> socket.socket:
+    """Return a connection to the cluster's supervisor, or raise SsiError."""
+    try:
+        return open_control(place.control, timeout_s)
+    except OSError as error:
+        raise SsiError(
+            f"cluster {place.id} has no supervisor ({error.strerror})",
+            hint="`ssi clean` removes the leftovers of a crash",
+        ) from error
+
+
+def encode_request(request: Request, remarks: TextIO) -> bytes:
+    """Return a request in its wire format."""
+    return wire.encode({**request.dump(), "person": remarks.isatty()})
+
+
+def _interpret(request: Answered[A], message: Message, remarks: TextIO) -> A | None:
+    """Return the answer if `message` is that; raise an error, and write a remark."""
+    wire.raise_error(message)
+    match message:
+        case {"is": "done"}:
+            return request.load_answer(message)
+        case {"is": "notice", "text": text}:
+            # The terminal may be in raw mode for a console, and then adds no carriage return.
+            end = "\r\n" if remarks.isatty() else "\n"
+            remarks.write(f"ssi: {text}{end}")
+        case {"is": "phase", "phase": "ready", "node": node}:
+            remarks.write(f"node{node} is up\n")
+    return None
+
+
+class Conversation:
+    """A connection for the time of a block. Only after Steer does it carry further requests."""
+
+    def __init__(self, connection: socket.socket, remarks: TextIO | None = None) -> None:
+        self._connection = connection
+        self._remarks = remarks or sys.stderr
+        self._received = b""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        with self._connection, contextlib.suppress(SupervisorEnded, TimeoutError):
+            self._connection.shutdown(socket.SHUT_WR)
+            until = time.monotonic() + UNDO_S
+            while not isinstance(error, TimeoutError):
+                self._read(until)
+
+    def ask(self, request: Answered[A], timeout_s: float | None = None) -> A:
+        """Return the answer to `request`; raises the supervisor's error, or TimeoutError."""
+        until = None if timeout_s is None else time.monotonic() + timeout_s
+        with contextlib.suppress(ConnectionError):  # the supervisor may have said why
+            self._connection.sendall(encode_request(request, self._remarks))
+        while True:
+            if answer := _interpret(request, self._receive(until), self._remarks):
+                return answer
+
+    def _receive(self, until: float | None) -> Message:
+        while b"\n" not in self._received:
+            self._received += self._read(until)
+        line, _, self._received = self._received.partition(b"\n")
+        return wire.decode(line)
+
+    def _read(self, until: float | None) -> bytes:
+        left_s = None if until is None else until - time.monotonic()
+        if left_s is not None and left_s <= 0:
+            raise TimeoutError
+        self._connection.settimeout(left_s)
+        with contextlib.suppress(ConnectionResetError):
+            if data := self._connection.recv(wire.MAX_LINE):
+                return data
+        raise SupervisorEnded
+
+
+def ask(
+    place: ClusterPlace,
+    request: Answered[A],
+    remarks: TextIO | None = None,
+    *,
+    timeout_s: float | None = None,
+) -> A:
+    """Send one request and return its answer. The remarks go to standard error by default.
+
+    Raises the supervisor's error, or TimedOut after `timeout_s` seconds.
+    """
+    try:
+        with Conversation(reach(place, timeout_s), remarks) as conversation:
+            return conversation.ask(request, timeout_s)
+    except TimeoutError as error:
+        raise TimedOut(
+            f"cluster {place.id}: its supervisor did not answer in {timeout_s:.0f} s",
+            hint="`ssi clean --force` ends the supervisor",
+        ) from error
 
 
 @contextlib.asynccontextmanager
 async def connect(place: ClusterPlace) -> AsyncIterator[Line]:
-    """Connect to the supervisor of the cluster at `place`."""
+    """Yield a connection to the cluster's supervisor, for the running event loop."""
     import asyncio  # noqa: PLC0415 - see above
 
     from ssi.common.line import Line  # noqa: PLC0415 - the same
 
-    try:
-        reader, writer = await asyncio.open_unix_connection(place.control, limit=wire.MAX_LINE)
-    except OSError as error:
-        raise explain_missing(place, error) from error
-    line = Line(reader, writer)
+    line = Line(*await asyncio.open_unix_connection(sock=reach(place, 0), limit=wire.MAX_LINE))
     try:
         yield line
     finally:
         await line.close()
 
 
-async def converse(
-    line: Line, request: Request, on_event: OnEvent, *, notices: bool = True
-) -> dict[str, Any]:
-    """Send `request`, pass the events before the answer to `on_event`, and return the answer.
-
-    With `notices`, the supervisor's notices of lost nodes and the like go to standard error.
-    """
-    await line.send({**request.dump(), "person": sys.stderr.isatty()})
+async def wait_answer(
+    line: Line,
+    request: Answered[A],
+    remarks: TextIO,
+    on_event: Callable[[Message], Awaitable[None]] | None,
+) -> A:
+    """Return the answer to a request that was sent; `on_event` gets the messages before it."""
     while (message := await line.receive()) is not None:
-        wire.raise_error(message)
-        if message.get("is") == "done":
-            return message
-        if notices and message.get("is") == "notice":
-            # The terminal may be in raw mode for a console, and then adds no carriage return.
-            end = "\r\n" if sys.stderr.isatty() else "\n"
-            sys.stderr.write(f"ssi: {wire.get_text(message, 'text')}{end}")
-        else:
-            on_event(message)
-    raise NodeLost("the supervisor ended during the request", hint="see `ssi ls`")
+        if answer := _interpret(request, message, remarks):
+            return answer
+        if on_event:
+            await on_event(message)
+    raise SupervisorEnded
 
 
-def ask(
+async def ask_async(
     place: ClusterPlace,
-    request: Request,
-    on_event: OnEvent = lambda _: None,
-    *,
-    timeout_s: float | None = None,
-) -> Message:
-    """Send one request and return its answer; `on_event` gets the events before the answer.
-
-    Raises the supervisor's error, or TimedOut after `timeout_s` seconds.
-    """
-    import asyncio  # noqa: PLC0415 - see above
-
-    async def talk() -> Message:
-        async with asyncio.timeout(timeout_s), connect(place) as line:
-            return await converse(line, request, on_event)
-
-    try:
-        return asyncio.run(talk())
-    except TimeoutError as error:
-        raise TimedOut(
-            f"cluster {place.id}: its supervisor did not answer in {timeout_s:.0f} s",
-            hint="`ssi clean --force` ends the supervisor",
-        ) from error
+    request: Answered[A],
+    remarks: TextIO,
+    on_event: Callable[[Message], Awaitable[None]] | None = None,
+) -> A:
+    """Send one request and return its answer; raises the supervisor's error."""
+    async with connect(place) as line:
+        line.write(encode_request(request, remarks))
+        return await wait_answer(line, request, remarks, on_event)

@@ -1,93 +1,104 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This terminal attached to a node's console."""
+"""A session at a node's console, and this terminal attached to one."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import enum
 import os
 import signal
+import sys
+from collections.abc import Awaitable, Callable
+from typing import TextIO
 
 from ssi.common.hostmessages import ConsoleSize
 from ssi.common.line import Line
 from ssi.common.wire import Message
-from ssi.host.cluster.client.asking import connect, converse
+from ssi.host.cluster.answers import Detached
+from ssi.host.cluster.client.asking import connect, encode_request, wait_answer
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.racing import race
 from ssi.host.terminal import raw_terminal
 
 DETACH = b"\x1d"
 """Ctrl-], as telnet(1) has it."""
 
 
-class _ConsoleSession:
-    def __init__(self, line: Line) -> None:
+class ConsoleSession:
+    """A session on a new connection; it begins with the console's recent output."""
+
+    def __init__(self, line: Line, node: int, remarks: TextIO) -> None:
         self._line = line
-        self.left = asyncio.Event()
+        self._remarks = remarks
+        self._request = Attach(node, past=True)
+        line.write(encode_request(self._request, remarks))
 
-    def on_message(self, message: Message) -> None:
-        """Show the console's output."""
-        if output := ConsoleOutput.match(message):
-            rest = output.data
-            while rest:
-                rest = rest[os.write(1, rest) :]
-            self._line.post(ConsoleSeen(len(output.data)))
+    def type(self, data: bytes) -> None:
+        """Give the console input."""
+        self._line.post(ConsoleInput(data))
 
-    def type(self) -> None:
-        """Send the typed input."""
+    def resize(self, rows: int, columns: int) -> None:
+        """Tell the node the size of the window."""
+        self._line.post(ConsoleSize(rows, columns))
+
+    async def follow(self, show: Callable[[bytes], Awaitable[None]]) -> Detached:
+        """Give the output to `show` until the node ends."""
+
+        async def on_event(message: Message) -> None:
+            if output := ConsoleOutput.match(message):
+                await show(output.data)
+                self._line.post(ConsoleSeen(len(output.data)))
+
+        return await wait_answer(self._line, self._request, self._remarks, on_event)
+
+
+async def _show(data: bytes) -> None:
+    while data:
+        data = data[os.write(1, data) :]
+
+
+def _send_size(session: ConsoleSession) -> None:
+    with contextlib.suppress(OSError):  # ENOTTY for a file or a pipe, EIO after a hangup
+        size = os.get_terminal_size(0)
+        if size.lines and size.columns:  # a serial line has no size
+            session.resize(size.lines, size.columns)
+
+
+async def _type(session: ConsoleSession) -> Detached:
+    """Send the standard input, up to its end or to the key that detaches."""
+    loop, left = asyncio.get_running_loop(), asyncio.Event()
+
+    def read() -> None:
         data = os.read(0, 4096)
         typed, detach, _ = data.partition(DETACH)
         if typed:
-            self._line.post(ConsoleInput(typed))
+            session.type(typed)
         if detach or not data:
-            asyncio.get_running_loop().remove_reader(0)
-            self.left.set()
-
-    def send_size(self) -> None:
-        """Send the node this terminal's size."""
-        with contextlib.suppress(OSError):
-            size = os.get_terminal_size(0)
-            if size.lines and size.columns:  # a serial line has no size
-                self._line.post(ConsoleSize(size.lines, size.columns))
-
-
-class ConsoleEnd(enum.Enum):
-    """The reason why a console session ended."""
-
-    LEFT = enum.auto()
-    LOST = enum.auto()
-    REBOOTS = enum.auto()
-
-
-async def _attach(place: ClusterPlace, node: int) -> ConsoleEnd:
-    loop = asyncio.get_running_loop()
-    async with connect(place) as line:
-        session = _ConsoleSession(line)
-        request = Attach(node, past=True)
-        talking = asyncio.create_task(converse(line, request, session.on_message))
-        leaving = asyncio.create_task(session.left.wait())
-        loop.add_signal_handler(signal.SIGWINCH, session.send_size)
-        try:
-            await asyncio.sleep(0)  # the request first
-            session.send_size()
-            try:
-                loop.add_reader(0, session.type)
-            except PermissionError:  # a file, which epoll refuses because it is always readable
-                while not session.left.is_set() and not talking.done():
-                    session.type()
-                    await asyncio.sleep(0)
-            await asyncio.wait({talking, leaving}, return_when=asyncio.FIRST_COMPLETED)
-            if not talking.done() or not talking.result().get("lost"):
-                return ConsoleEnd.LEFT
-            return ConsoleEnd.REBOOTS if talking.result().get("reboots") else ConsoleEnd.LOST
-        finally:
             loop.remove_reader(0)
-            talking.cancel()
-            leaving.cancel()
+            left.set()
+
+    try:
+        loop.add_reader(0, read)
+        await left.wait()
+    except PermissionError:  # a file, which epoll refuses because it is always readable
+        while not left.is_set():
+            read()
+            await asyncio.sleep(0)
+    finally:
+        loop.remove_reader(0)
+    return Detached(lost=False)
 
 
-def attach_console(place: ClusterPlace, node: int) -> ConsoleEnd:
+async def _attach(place: ClusterPlace, node: int) -> Detached:
+    async with connect(place) as line:
+        session = ConsoleSession(line, node, sys.stderr)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGWINCH, _send_size, session)
+        _send_size(session)
+        return await race(session.follow(_show), _type(session))
+
+
+def attach_console(place: ClusterPlace, node: int) -> Detached:
     """Attach to the console of `node` until the user detaches or the node ends."""
     with raw_terminal():
         return asyncio.run(_attach(place, node))

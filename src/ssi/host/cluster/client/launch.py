@@ -18,7 +18,7 @@ from ssi.common.logfile import older, read_tail
 from ssi.common.wire import Value
 from ssi.host.build.installer import Installation, has_software, install
 from ssi.host.capacity import check_room
-from ssi.host.cluster.client.asking import OnEvent, ask
+from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.stopping import END_S
 from ssi.host.cluster.disks.halves import split_root
 from ssi.host.cluster.disks.kept import claim_root, locked, settle_disks
@@ -227,7 +227,7 @@ def _make_directory(number: int) -> ClusterPlace:
 
 
 def start_cluster(
-    request: StartRequest, on_event: OnEvent, *, explicit_root: bool
+    request: StartRequest, *, explicit_root: bool
 ) -> tuple[ClusterPlace, list[int], list[str]]:
     """Start a cluster; return the nodes that have come up, and notes on missing features.
 
@@ -275,6 +275,6 @@ def start_cluster(
         # The supervisor may not have received the request yet.
         undo.callback(supervisor.terminate)
         with _saving_logs(place):
-            answer = ask(place, Start(list(request.nodes), request.hosts), on_event)
+            answer = ask(place, Start(list(request.nodes), request.hosts))
         undo.pop_all()
-    return place, answer["nodes"], [*notes, *map(str, answer["notes"])]
+    return place, answer.nodes, [*notes, *answer.notes]

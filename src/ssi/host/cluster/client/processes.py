@@ -44,12 +44,7 @@ def parse_processes(text: bytes, node: int, users: Mapping[int, str]) -> list[Li
 
 def list_ready(place: ClusterPlace) -> list[int]:
     """Return the nodes of a cluster that are up; raises SsiError if none is."""
-    answer = ask(place, Status())
-    ready = [
-        wire.get_int(node, "node", 1, 127)
-        for node in wire.get_objects(answer, "nodes")
-        if wire.get_text(node, "state") == "ready"
-    ]
+    ready = ask(place, Status()).ready
     if not ready:
         raise SsiError(f"no node of cluster {place.id} is up", hint="see `ssi ls -v`")
     return ready

@@ -13,8 +13,7 @@ from pathlib import Path
 
 from ssi.common.errors import Busy, SsiError, UsageError
 from ssi.common.wire import Value
-from ssi.host.cluster.client.asking import ask
-from ssi.host.cluster.client.direct import talking
+from ssi.host.cluster.client.asking import Conversation, ask, reach
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.stopping import crash_nodes
 from ssi.host.cluster.disks.kept import INCOMING, list_disks, measure_disks, settle_disks, stopped
@@ -98,17 +97,17 @@ def _replace(new: Path, target: Path) -> None:
 
 def _copy_running(place: ClusterPlace, target: Path) -> float:
     """Sync the nodes, and copy their disks during a pause; return the pause's length."""
-    with talking(place.control) as steer:
-        steer(Steer())
+    with Conversation(reach(place)) as steering:
+        steering.ask(Steer())
         status = ask(place, Status())
         manner = Manner(ramdisk=True, input=False, timeout_s=SYNC_S)
-        for row in () if status["paused"] else status["nodes"]:
-            if failed := run_command(place, row["node"], ["sync"], manner):
-                raise SsiError(f"node{row['node']}: sync has ended with status {failed}")
+        for node in () if status.paused else status.running:
+            if failed := run_command(place, node, ["sync"], manner):
+                raise SsiError(f"node{node}: sync has ended with status {failed}")
         began = time.monotonic()
-        steer(Pause(paused=True))
+        steering.ask(Pause(paused=True))
         _copy_disks(place.state, target)
-        steer(Pause(paused=False))
+        steering.ask(Pause(paused=False))
         return time.monotonic() - began
 
 
@@ -143,7 +142,7 @@ def restore(place: ClusterPlace, name: str) -> None:
         (new / place.spec.name).write_text(spec.to_json())
         _sync(new)
         if listens(place):
-            crash_nodes(place, [row["node"] for row in ask(place, Status())["nodes"]])
+            crash_nodes(place, ask(place, Status()).running)
         place.root.touch()  # the user may have lost the root
         with stopped(place):
             new.rename(place.state / INCOMING)

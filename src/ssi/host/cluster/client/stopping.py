@@ -26,13 +26,13 @@ def _wait_ended(place: ClusterPlace) -> None:
 def crash_nodes(place: ClusterPlace, nodes: Sequence[int]) -> list[int]:
     """Crash `nodes` and return them. After the last node, wait for the supervisor's end."""
     answer = ask(place, Remove(nodes))
-    if answer.get("ends"):
+    if answer.ends:
         _wait_ended(place)
-    return [int(node) for node in answer["nodes"]]
+    return answer.nodes
 
 
 def stop_cluster(place: ClusterPlace, *, timeout_s: int) -> list[int]:
     """Stop the cluster; return the nodes that had to be killed. Never hangs."""
     answer = ask(place, Stop(timeout_s), timeout_s=timeout_s + END_S)
     _wait_ended(place)
-    return [int(node) for node in answer["killed"]]
+    return answer.killed

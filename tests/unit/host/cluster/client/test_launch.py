@@ -35,7 +35,7 @@ def request_(
 
 
 def start(request: StartRequest) -> None:
-    start_cluster(request, lambda _: None, explicit_root=False)
+    start_cluster(request, explicit_root=False)
 
 
 def test_a_running_cluster_whose_directory_was_removed_is_left_alone(

@@ -6,7 +6,6 @@ import errno
 import itertools
 import os
 from pathlib import Path
-from unittest.mock import MagicMock
 
 import pytest
 
@@ -129,12 +128,13 @@ def test_each_step_of_a_restore_is_on_the_disk_before_the_next(place, monkeypatc
     ]
 
 
-def test_a_failed_sync_of_a_node_leaves_the_old_snapshot(place, monkeypatch):
-    status = {"paused": "", "nodes": [{"node": 1}, {"node": 2}]}
-    monkeypatch.setattr(snapshots, "listens", lambda _: True)
-    monkeypatch.setattr(snapshots, "talking", MagicMock())
-    monkeypatch.setattr(snapshots, "ask", lambda *_: status)
-    monkeypatch.setattr(snapshots, "run_command", lambda _place, node, *_: int(node == 2))
+def test_a_failed_sync_of_a_node_leaves_the_old_snapshot(scripted):
+    place = scripted.place
+    (place.snapshots / "one").mkdir(parents=True)
+    (place.snapshots / "one/root.img").write_text("old")
+    write(place, NEW)
+    scripted.answer("steer")
+    scripted.scripts["exec"] = lambda caller: caller.end(int(scripted.requests[-1]["node"] == 2))
     with pytest.raises(SsiError, match="node2: sync has ended with status 1"):
         snapshots.save(place, "one")
-    assert read(place.snapshots / "one") == OLD
+    assert read(place.snapshots / "one") == {"root.img": "old"}

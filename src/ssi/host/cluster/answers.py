@@ -1,0 +1,138 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The supervisor's answers, as clients read them.
+
+A field has a default if an older supervisor does not send it. `ssi ls --json` and
+`Cluster.status()` have the fields' names as their keys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Self
+
+from ssi.common import wire
+from ssi.common.hostmessages import NodeFaults
+from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Message, Record, Value
+from ssi.host.cluster.losses import Loss
+from ssi.host.far.placement import MAIN
+from ssi.host.net.faults import Faults
+
+
+class Answer(Value):
+    """The base of answers; by itself, it only says that the request is done."""
+
+    @classmethod
+    def load(cls, message: Message) -> Self:
+        """Return the answer in `message`, or raise ProtocolError."""
+        return wire.load(cls, message)
+
+
+class NodeStatus(Record):
+    """A node whose kernel runs."""
+
+    node: NodeNumber
+    state: str
+    ring: Sequence[int]
+    quorate: bool
+    view: int
+    members: Sequence[int]
+    init_node: int | None
+    trouble: str
+    pid: int
+    host: str = MAIN
+
+
+class PortStatus(Record):
+    """A published port of this host."""
+
+    port: str
+    node: int | None
+    """None for the cluster's address."""
+    inner_port: int
+
+
+class ClusterStatus(Answer):
+    """A running cluster."""
+
+    started: float | None
+    nodes: Sequence[NodeStatus]
+    lost: Sequence[Loss] = ()
+    published: Sequence[PortStatus] = ()
+    paused: str = ""
+    """Who has paused the cluster, if anybody."""
+    owner: int = 0
+
+    @property
+    def running(self) -> list[int]:
+        """The nodes whose kernels run."""
+        return [row.node for row in self.nodes]
+
+    @property
+    def ready(self) -> list[int]:
+        """The nodes that are up."""
+        return [row.node for row in self.nodes if row.state == "ready"]
+
+
+class NodesBooted(Answer):
+    """The new nodes that are up, and those that could not join a large cluster."""
+
+    nodes: list[NodeNumber]
+    notes: Sequence[str]
+    failed: Sequence[NodeNumber] = ()
+
+
+class NodesCrashed(Answer):
+    """The nodes are gone."""
+
+    nodes: list[NodeNumber]
+    ends: bool = False
+    """Whether the supervisor ends with them."""
+
+
+class ClusterStopped(Answer):
+    """All nodes are gone; `killed` did not leave in time."""
+
+    killed: list[NodeNumber]
+
+
+class NetFaults(Answer):
+    """The faults of the interconnect."""
+
+    faults: Faults
+
+    @classmethod
+    def load(cls, message: Message) -> Self:
+        return cls(Faults.from_json(message.get("faults")))
+
+
+class InjectedFaults(Answer):
+    """The faults of the test network and of the nodes."""
+
+    network: Faults
+    nodes: Mapping[int, NodeFaults]
+
+    @classmethod
+    def load(cls, message: Message) -> Self:
+        nodes = wire.get(message, "nodes", Mapping[NodeNumber, NodeFaults])
+        return cls(Faults.from_json(message.get("network")), nodes)
+
+
+class PublishedPorts(Answer):
+    """All ports that are published now."""
+
+    published: Sequence[PortStatus]
+
+
+class TaskStacks(Answer):
+    """Where each task and thread of an ssid waits."""
+
+    text: str
+
+
+class Detached(Answer):
+    """A console's session is over."""
+
+    lost: bool
+    """Whether the node has ended; else the client has left."""
+    reboots: bool = False
