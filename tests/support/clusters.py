@@ -148,6 +148,10 @@ class Cluster(testing.Cluster):
     def command(self, *words: str) -> str:
         return self.ssi(*words)
 
+    def snapshot(self, name: str) -> None:
+        """The files must belong to the person."""
+        self.ssi("snapshot", "save", name, "--force", "-c", str(self.number))
+
     def crash(self, *nodes) -> None:
         """As a person does it: the cluster ends with its last node."""
         self.ssi("rm", str(self.number), *map(str, nodes))

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ssi.cli.output import talk
+from ssi.cli.stop import CLUSTER_S
 from ssi.common.errors import BuildError, UsageError
 from ssi.common.tools import BIN
 from ssi.host.build.artifacts import build, find_artifacts
@@ -18,6 +19,8 @@ from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import explain_disk, locked
 from ssi.host.build.root import describe_origin
 from ssi.host.cluster.client.launch import StartRequest, describe_image
+from ssi.host.cluster.client.stopping import stop_cluster
+from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.config import ROOT_MIB
 from ssi.host.disk import copy_disk, is_root_image
 from ssi.host.paths import cache_dir
@@ -66,7 +69,7 @@ def _build(project: Project, request: StartRequest, target: Path) -> None:
                 timeout=None,
             )
         cluster.node(1).run("sh", "-c", SHRINK)
-        cluster.command("stop", str(cluster.number))
+        stop_cluster(ClusterPlace(cluster.number), timeout_s=CLUSTER_S)
         copy_disk(cluster.directory / "root.img", target, private=True)
 
 

@@ -45,26 +45,26 @@ def name_copy(path: str, start: str) -> str:
     return Path(os.path.normpath(Path(start, path))).name or "root"
 
 
-def report(name: str, text: object) -> None:
-    """Print an error without the control characters that a file's name may have."""
-    shown = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in str(text))
-    sys.stderr.write(f"{name}: {shown}\n")
-
-
 class Copy:
     """One copy operation, which reports each file that fails and copies the rest."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, errors: IO[str] | None = None) -> None:
         self._name = name
+        self._errors = errors or sys.stderr
         self.failed = False
+
+    def fail(self, text: object) -> None:
+        """Report an error, without the control characters that a file's name may have."""
+        shown = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in str(text))
+        self._errors.write(f"{self._name}: {shown}\n")
+        self.failed = True
 
     def complain(self, path: object, why: object) -> None:
         """Report that `path` was not copied."""
         if isinstance(why, BrokenPipeError):
             raise why  # the other end has gone, and has reported why
         reason = (why.strerror if isinstance(why, OSError) else None) or why
-        report(self._name, f"{path}: {reason}")
-        self.failed = True
+        self.fail(f"{path}: {reason}")
 
     # -- the sender ----------------------------------------------------------------------------
 
@@ -263,8 +263,7 @@ def main(how: str, name: str, *paths: str) -> int:
     except BrokenPipeError:
         return 1
     except CopyError as error:
-        report(name, error)
-        return 1
+        copy.fail(error)
     return int(copy.failed)
 
 

@@ -8,20 +8,25 @@ import dataclasses
 import io
 import json
 import os
+import signal
+import subprocess
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
-from ssi.common.errors import NodeLost, SsiError
+from ssi.common.errors import NodeLost, SsiError, UsageError
 from ssi.common.logline import now_us, render_time
+from ssi.common.nodes import parse_node
+from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.client.asking import Conversation
 from ssi.host.cluster.requests import A, Answered, Discard, Disown, Fault, Remove, Status
+from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.host.disk import try_lock
-from ssi.host.paths import cache_dir, state_dir
+from ssi.host.paths import TOP, cache_dir, state_dir
 from ssi.host.scripts import read_script
-from ssi.testing.command import run_ssi
-from ssi.testing.errors import reach_running
+from ssi.testing.errors import check_status, failing_as, reach_running
 from ssi.testing.job import Job, render_tail
 from ssi.testing.node import Node
 from ssi.testing.waiting import wait_until
@@ -92,6 +97,7 @@ class Cluster:
         if self.number:
             raise RuntimeError("a Cluster starts only once")
         self._note_directories()
+        # A start may build, and may adopt all orphans of its process: that must not be the test's.
         always = "--new", "--console=none", "--json", f"--owner={os.getpid()}"
         started = json.loads(self.command("start", *always, *self._words))
         self.number = started["id"]
@@ -124,7 +130,10 @@ class Cluster:
             # Another cluster may have got the number already. A stopped one still has this lock.
             if os.fstat(lock.fileno()).st_nlink:
                 lock.close()
-                self.command("clean", "--kept", str(self.number))
+                from ssi.host.cluster.client import leftovers  # noqa: PLC0415 - as above
+
+                with failing_as("clean"):
+                    list(leftovers.forget_stopped(self._place))
 
     def keep(self) -> None:
         """Let the cluster and its jobs run on after the block and after this process."""
@@ -138,6 +147,10 @@ class Cluster:
         return self._state / str(self.number)
 
     @property
+    def _place(self) -> ClusterPlace:
+        return ClusterPlace(self.number, self.directory.parent)
+
+    @property
     def control(self) -> Path:
         """The supervisor's socket."""
         if self not in self.running and not self._is_kept:
@@ -147,9 +160,34 @@ class Cluster:
     def command(self, *words: str) -> str:
         """Run ``ssi WORDS`` on the host, and return its output; raises SsiError."""
         __tracebackhide__ = True
-        return run_ssi(
-            *words, XDG_STATE_HOME=str(self._state.parent), XDG_CACHE_HOME=str(self._cache.parent)
-        )
+        script = TOP / "bin/ssi"
+        program = [str(script)] if script.exists() else [sys.executable, "-P", "-m", "ssi"]
+        environment = {
+            **os.environ,
+            "XDG_STATE_HOME": str(self._state.parent),
+            "XDG_CACHE_HOME": str(self._cache.parent),
+            # The Debian package has its libraries beside TOP.
+            "PYTHONPATH": f"{TOP / 'src'}{os.pathsep}{TOP.parent}",
+        }
+        # In a group of its own, the command gets one SIGINT at Ctrl-C, and has time to clean up.
+        with subprocess.Popen(
+            [*program, *words],
+            env=environment,
+            process_group=0,
+            text=True,
+            errors="replace",
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+        ) as process:
+            try:
+                output, errors = process.communicate()
+            except BaseException:
+                process.send_signal(signal.SIGINT)
+                process.communicate()
+                raise
+        check_status(words[0], process.returncode, errors)
+        return output
 
     def _ask(self, request: Answered[A]) -> A:
         with Conversation(reach_running(self.control), io.StringIO()) as conversation:
@@ -173,7 +211,11 @@ class Cluster:
     def boot(self, *nodes: Node | int) -> None:
         """Boot these nodes at once; return when they are up."""
         numbers = [*map(_number, nodes)]
-        self.command("add", "--console=none", str(self.number), *map(str, numbers))
+        with failing_as("add") as remarks:
+            if not (wanted := sorted({parse_node(str(number)) for number in numbers})):
+                raise UsageError("no node is named", hint="say for example `4 5` or `4-6`")
+            booted = add_nodes(require_running(self._place), wanted, remarks=remarks)
+        check_status("add", 1 if booted.failed else 0, remarks.getvalue())
         self.nodes += [node for node in map(self.node, numbers) if node not in self.nodes]
         self._note("boot", *numbers)
 
@@ -198,13 +240,17 @@ class Cluster:
 
     def snapshot(self, name: str) -> None:
         """Save the root and the data disks."""
-        self.command("snapshot", "save", name, "--force", "-c", str(self.number))
+        from ssi.host.cluster.client import snapshots  # noqa: PLC0415 - as above
+
+        with failing_as("snapshot") as remarks:
+            snapshots.save(require_kept(self._place), name, remarks)
 
     def restore(self, name: str) -> None:
         """Boot the nodes of the start, and added ones that run, from a snapshot.
 
         All jobs and faults end.
         """
+        # A restore ends with a start.
         self.command("snapshot", "restore", name, "--force", "-c", str(self.number))
         self._note("restore", name)
 

@@ -12,7 +12,10 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
 from ssi.common.addresses import address_for_tests, node_name
+from ssi.common.nodes import parse_node
 from ssi.common.tools import BIN
+from ssi.host.cluster.spec import ClusterPlace, require_running
+from ssi.testing.errors import check_status, failing_as
 from ssi.testing.job import CommandFailed, Job, render_tail
 from ssi.testing.waiting import WAIT_S, wait_until
 
@@ -25,6 +28,11 @@ COMMAND_S = 300.0
 
 def _spell(word: Word) -> str:
     return str(word) if isinstance(word, int) else os.fspath(word)
+
+
+def _spell_local(path: Word) -> str:
+    """Return a path of the host that `ssi cp` cannot take for a node's."""
+    return os.path.join(".", _spell(path))  # noqa: PTH118
 
 
 @dataclasses.dataclass(frozen=True, repr=False)
@@ -121,14 +129,27 @@ class Node:
 
     def copy_in(self, source: Word, target: Word) -> None:
         """Copy a file or a directory of the host into the node, as `cp -r` would."""
-        self._copy(os.path.join(".", _spell(source)), f"{self.number}:{_spell(target)}")  # noqa: PTH118
+        self._copy(_spell_local(source), _spell(target) or ".", inward=True)
 
     def copy_out(self, source: Word, target: Word) -> None:
         """Copy a file or a directory of the node to the host, as `cp -r` would."""
-        self._copy(f"{self.number}:{_spell(source)}", os.path.join(".", _spell(target)))  # noqa: PTH118
+        self._copy(_spell(source) or ".", _spell_local(target), inward=False)
 
-    def _copy(self, source: str, target: str) -> None:
-        self.cluster.command("cp", "-c", str(self.cluster.number), "-r", source, target)
+    def _copy(self, source: str, target: str, *, inward: bool) -> None:
+        from ssi.host.cluster.client import copying  # noqa: PLC0415 - each pytest loads this file
+
+        place = ClusterPlace(self.cluster.number, self.cluster.directory.parent)
+        if not inward and not place.runtime.is_dir():
+            # A kernel reads the stopped cluster's disks, and its parent must adopt all orphans.
+            self.cluster.command("cp", "-c", str(place.id), "-r", f"{self.number}:{source}", target)
+            return
+        copy = copying.copy_in if inward else copying.copy_out
+        with failing_as("cp") as remarks:
+            node = parse_node(str(self.number))
+            status = copy(
+                require_running(place), node, [source], target, recursive=True, remarks=remarks
+            )
+        check_status("cp", status, remarks.getvalue())
 
     def crash(self) -> None:
         """Cut the power: the node's processes, unsynced writes and faults are gone."""

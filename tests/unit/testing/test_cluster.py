@@ -3,7 +3,6 @@
 
 import json
 
-from ssi.testing import command
 from ssi.testing.cluster import Cluster
 
 SSI = """#!/bin/sh
@@ -16,7 +15,7 @@ def test_a_test_may_change_its_home(tmp_path, monkeypatch):
     (script := tmp_path / "bin/ssi").parent.mkdir()
     script.write_text(SSI)
     script.chmod(0o755)
-    monkeypatch.setattr(command, "TOP", tmp_path)
+    monkeypatch.setattr("ssi.testing.cluster.TOP", tmp_path)
     for name in "XDG_STATE_HOME", "XDG_CACHE_HOME":
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("HOME", str(tmp_path / "before"))

@@ -83,11 +83,13 @@ class ClusterPlace:
     """The directories of one cluster."""
 
     id: int
+    above: Path | None = dataclasses.field(default=None, compare=False)
+    """The directory of all clusters; by default, the one that the environment names."""
 
     @property
     def state(self) -> Path:
         """The directory that is kept between stop and start."""
-        return state_dir() / str(self.id)
+        return (self.above or state_dir()) / str(self.id)
 
     @property
     def runtime(self) -> Path:
@@ -99,7 +101,7 @@ class ClusterPlace:
             older = runtime_dir() / str(self.id)
             if self.lock.exists() and older.is_dir():
                 return older
-            return runtime_dir() / f"{self.id}-{_name_state()}"
+            return runtime_dir() / f"{self.id}-{_name_state(self.state.parent)}"
 
     @property
     def runtime_link(self) -> Path:
@@ -200,13 +202,13 @@ def parse_cluster(text: str) -> int:
     return int(text)
 
 
-def _name_state() -> str:
-    """Return a name for our state directory.
+def _name_state(directory: Path) -> str:
+    """Return a name for a state directory.
 
     A user may have several state directories (`sudo` with and without -H), but one run-time
     directory.
     """
-    return f"{zlib.crc32(os.fsencode(state_dir().resolve())):08x}"
+    return f"{zlib.crc32(os.fsencode(directory.resolve())):08x}"
 
 
 def _list_places(directory: Path, pattern: str) -> list[ClusterPlace]:
@@ -219,7 +221,10 @@ def _list_places(directory: Path, pattern: str) -> list[ClusterPlace]:
 def list_running() -> list[ClusterPlace]:
     """Return the clusters whose runtime directory exists: running, or left by a crash."""
     # The state directory of a running cluster may have been deleted.
-    places = {*list_kept(), *_list_places(runtime_dir(), f"([0-9]{{5}})-{_name_state()}")}
+    places = {
+        *list_kept(),
+        *_list_places(runtime_dir(), f"([0-9]{{5}})-{_name_state(state_dir())}"),
+    }
     return sorted(place for place in places if place.runtime.is_dir())
 
 
@@ -228,16 +233,27 @@ def list_kept() -> list[ClusterPlace]:
     return _list_places(state_dir(), "([0-9]{5})")
 
 
+def require_running(place: ClusterPlace) -> ClusterPlace:
+    """Return `place` if `list_running` has it, or raise SsiError."""
+    if not place.runtime.is_dir():
+        raise SsiError(
+            f"cluster {place.id} is not running", hint="`ssi ls` shows the running clusters"
+        )
+    return place
+
+
+def require_kept(place: ClusterPlace) -> ClusterPlace:
+    """Return `place` if its cluster runs or is stopped, or raise SsiError."""
+    if not place.spec.exists():
+        raise SsiError(f"there is no cluster {place.id}", hint="start one with `ssi start`")
+    return place
+
+
 def choose_running(cluster: int | None) -> ClusterPlace:
     """Return the given cluster, else the only running cluster."""
-    running = list_running()
     if cluster is not None:
-        place = ClusterPlace(cluster)
-        if place not in running:
-            raise SsiError(
-                f"cluster {cluster} is not running", hint="`ssi ls` shows the running clusters"
-            )
-        return place
+        return require_running(ClusterPlace(cluster))
+    running = list_running()
     if not running:
         raise SsiError("no cluster is running", hint="start one with `ssi start`")
     if len(running) > 1:
@@ -248,12 +264,13 @@ def choose_running(cluster: int | None) -> ClusterPlace:
 
 def choose_kept(cluster: int | None) -> ClusterPlace:
     """Return the given cluster, else the only running one, else the only stopped one."""
-    if cluster is None and list_running():
+    if cluster is not None:
+        return require_kept(ClusterPlace(cluster))
+    if list_running():
         return choose_running(None)
-    kept = [place for place in list_kept() if cluster in {None, place.id} and place.spec.exists()]
+    kept = [place for place in list_kept() if place.spec.exists()]
     if not kept:
-        what = f"there is no cluster {cluster}" if cluster else "no cluster is running, or kept"
-        raise SsiError(what, hint="start one with `ssi start`")
+        raise SsiError("no cluster is running, or kept", hint="start one with `ssi start`")
     if len(kept) > 1:
         ids = ", ".join(str(place.id) for place in kept)
         raise UsageError(f"several clusters are kept: {ids}", hint="name one with -c")

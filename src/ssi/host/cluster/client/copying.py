@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Files between this host and the root that the nodes share."""
+"""Files between this host and the root that the nodes share.
+
+A caller that does not own the process gives a stream for `remarks`; see remote.Manner.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +10,13 @@ import os
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import IO
+from typing import IO, TextIO
 
 from ssi.common import filecopy
 from ssi.common.filecopy import Copy, CopyError
 from ssi.common.tools import OWN_PATH
 from ssi.host.cluster.client.remote import Manner, run_command
-from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
+from ssi.host.cluster.spec import ClusterPlace
 
 NAME = "ssi"
 
@@ -39,7 +42,13 @@ def _remote(how: str, node: int, *paths: str) -> list[str]:
 
 
 def copy_in(
-    place: ClusterPlace, node: int, sources: Sequence[str], target: str, *, recursive: bool
+    place: ClusterPlace,
+    node: int,
+    sources: Sequence[str],
+    target: str,
+    *,
+    recursive: bool,
+    remarks: TextIO | None = None,
 ) -> int:
     """Copy `sources` of this host to `target` in the node; return an exit status."""
 
@@ -47,11 +56,17 @@ def copy_in(
         copy.send(sources, stream, recursive=recursive)
 
     how = "receive-several" if len(sources) > 1 else "receive"
-    return _copy(place, node, _remote(how, node, target), send, inward=True)
+    return _copy(place, node, _remote(how, node, target), send, remarks, inward=True)
 
 
 def copy_out(
-    place: ClusterPlace, node: int, sources: Sequence[str], target: str, *, recursive: bool
+    place: ClusterPlace,
+    node: int,
+    sources: Sequence[str],
+    target: str,
+    *,
+    recursive: bool,
+    remarks: TextIO | None = None,
 ) -> int:
     """Copy `sources` of the node to `target` on this host; return an exit status."""
     several = len(sources) > 1
@@ -61,7 +76,7 @@ def copy_out(
         copy.receive(stream, target, several=several, asked=asked, recursive=recursive)
 
     how = "send-all" if recursive else "send"
-    return _copy(place, node, _remote(how, node, *sources), receive, inward=False)
+    return _copy(place, node, _remote(how, node, *sources), receive, remarks, inward=False)
 
 
 def _run_local(work: Work, copy: Copy, fd: int, mode: str) -> None:
@@ -71,23 +86,30 @@ def _run_local(work: Work, copy: Copy, fd: int, mode: str) -> None:
     except BrokenPipeError:
         copy.failed = True  # the other end has reported why
     except (CopyError, OSError) as error:
-        copy.failed = True
-        filecopy.report(NAME, error)
+        copy.fail(error)
 
 
-def _copy(place: ClusterPlace, node: int, argv: list[str], work: Work, *, inward: bool) -> int:
+def _copy(
+    place: ClusterPlace,
+    node: int,
+    argv: list[str],
+    work: Work,
+    remarks: TextIO | None,
+    *,
+    inward: bool,
+) -> int:
     """Run both ends of a copy, with a pipe between them."""
     if inward:
         theirs, ours = os.pipe()
-        mode, manner = "wb", Manner(streams=(theirs, 1, 2))
+        mode, manner = "wb", Manner(streams=(theirs, 1, 2), remarks=remarks)
     else:
         ours, theirs = os.pipe()
-        mode, manner = "rb", Manner(input=False, streams=(0, theirs, 2))
-    copy = Copy(NAME)
+        mode, manner = "rb", Manner(input=False, streams=(0, theirs, 2), remarks=remarks)
+    copy = Copy(NAME, remarks)
     local = threading.Thread(target=_run_local, args=(work, copy, ours, mode), daemon=True)
     local.start()
     try:
-        if inward or place not in {*list_kept()} - {*list_running()}:
+        if inward or place.runtime.is_dir():
             status = run_command(place, node, argv, manner)
         else:
             from ssi.host.cluster.disks.maintenance import run_inside  # noqa: PLC0415 - loads asyncio
@@ -98,5 +120,7 @@ def _copy(place: ClusterPlace, node: int, argv: list[str], work: Work, *, inward
         try:
             local.join()
         except KeyboardInterrupt:
+            if remarks:
+                raise
             copy.failed = True
     return status or int(copy.failed)

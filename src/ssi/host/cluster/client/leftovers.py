@@ -59,10 +59,15 @@ def forget_kept(cluster: int | None) -> Iterator[Removed]:
             raise SsiError(f"cluster {cluster} is running", hint=f"ssi stop {cluster}")
     for place in places:
         if not is_alive(place):
-            with _claimed(place):
-                yield from _remove_runtime(place)
-                shutil.rmtree(place.state)
-            yield Removed(place.id, f"its root, swap and logs in {place.state}")
+            yield from forget_stopped(place)
+
+
+def forget_stopped(place: ClusterPlace) -> Iterator[Removed]:
+    """Remove all that a cluster has kept; raises SsiError if it is in use."""
+    with _claimed(place):
+        yield from _remove_runtime(place)
+        shutil.rmtree(place.state)
+    yield Removed(place.id, f"its root, swap and logs in {place.state}")
 
 
 def _claimed(place: ClusterPlace) -> contextlib.AbstractContextManager[object]:

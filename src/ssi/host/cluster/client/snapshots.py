@@ -10,6 +10,7 @@ import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import TextIO
 
 from ssi.common.errors import Busy, SsiError, UsageError
 from ssi.common.wire import Value
@@ -95,12 +96,12 @@ def _replace(new: Path, target: Path) -> None:
         new.rename(target)
 
 
-def _copy_running(place: ClusterPlace, target: Path) -> float:
+def _copy_running(place: ClusterPlace, target: Path, remarks: TextIO | None) -> float:
     """Sync the nodes, and copy their disks during a pause; return the pause's length."""
     with Conversation(reach(place)) as steering:
         steering.ask(Steer())
         status = ask(place, Status())
-        manner = Manner(ramdisk=True, input=False, timeout_s=SYNC_S)
+        manner = Manner(ramdisk=True, input=False, timeout_s=SYNC_S, remarks=remarks)
         for node in () if status.paused else status.running:
             if failed := run_command(place, node, ["sync"], manner):
                 raise SsiError(f"node{node}: sync has ended with status {failed}")
@@ -111,12 +112,12 @@ def _copy_running(place: ClusterPlace, target: Path) -> float:
         return time.monotonic() - began
 
 
-def save(place: ClusterPlace, name: str) -> float:
+def save(place: ClusterPlace, name: str, remarks: TextIO | None = None) -> float:
     """Make or replace a snapshot; return how long the cluster has stood still, in seconds."""
     target, paused_s = locate(place, name), 0.0
     with _working(place) as work:
         if listens(place):
-            paused_s = _copy_running(place, work / "new")
+            paused_s = _copy_running(place, work / "new", remarks)
         else:
             with stopped(place):
                 _copy_disks(place.state, work / "new")
