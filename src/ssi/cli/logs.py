@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
-import re
 import signal
 import sys
 import time
@@ -24,10 +23,10 @@ from ssi.common.logline import LogLine, render_time
 from ssi.common.nodes import parse_nodes
 from ssi.host.cluster.history import ClusterLogs, choose_logs
 from ssi.host.cluster.spec import parse_cluster
+from ssi.host.durations import SECOND_US, parse_duration_us
 from ssi.host.paths import CHARTER
 
 INTERRUPTED = 128 + signal.SIGINT
-UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 FOLLOWED = 10
 """Lines of the past that --follow begins with."""
 
@@ -67,8 +66,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def parse_since(text: str, now_s: float) -> int:
     """Return the time that `text` means, in microseconds, or raise UsageError."""
-    if found := re.fullmatch(r"([0-9]{1,9})([smhd])", text):
-        return int((now_s - int(found[1]) * UNITS_S[found[2]]) * 1_000_000)
+    if (ago_us := parse_duration_us(text, ("s", "m", "h", "d"), digits=(9, 0))) is not None:
+        return int(now_s * SECOND_US - ago_us)
     try:
         when = datetime.fromisoformat(text)
     except ValueError:
@@ -77,7 +76,7 @@ def parse_since(text: str, now_s: float) -> int:
         ) from None
     if when.tzinfo is None:
         when = when.replace(tzinfo=UTC)
-    return int(when.timestamp() * 1_000_000)
+    return int(when.timestamp() * SECOND_US)
 
 
 def _row(line: LogLine) -> dict[str, Any]:

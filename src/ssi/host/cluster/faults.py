@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import dataclasses
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -12,10 +11,10 @@ from ssi.common.errors import UsageError
 from ssi.common.hostmessages import NodeFaults
 from ssi.common.nodes import parse_node
 from ssi.common.wire import Value
+from ssi.host.durations import SECOND_US, UNITS_US, parse_duration_us
 from ssi.host.net.faults import Faults, parse_delay, parse_faults, render_faults
 
-_UNITS_S = {"ms": 0.001, "": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
-MAX_SKEW_S = 10_000 * _UNITS_S["d"]
+MAX_SKEW_US = 10_000 * UNITS_US["d"]
 
 
 class Injected(Value):
@@ -71,9 +70,10 @@ def find_node(words: Sequence[str]) -> int:
 
 
 def _parse_skew(text: str) -> float:
-    found = re.fullmatch(r"([+-]?\d{1,10}(?:\.\d{1,6})?)(ms|[smhd]?)", text, re.ASCII)
-    if found and abs(skew_s := float(found[1]) * _UNITS_S[found[2]]) <= MAX_SKEW_S:
-        return skew_s
+    units = "ms", "s", "m", "h", "d"
+    skew_us = parse_duration_us(text, units, bare="s", digits=(10, 6), signed=True)
+    if skew_us is not None and abs(skew_us) <= MAX_SKEW_US:
+        return round(skew_us / SECOND_US, 9)
     raise UsageError(f"{text!r} is not a skew", hint="such as 30s, -500ms, 2h or 0; 10000d at most")
 
 
