@@ -12,6 +12,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.hostmessages import NodeOrZero
 from ssi.common.nodes import NodeNumber, fold_nodes, parse_node, parse_nodes
+from ssi.host.durations import parse_duration_us
 
 LONGEST_DELAY_US = 60_000_000
 PPM = 1_000_000
@@ -145,12 +146,9 @@ def parse_delay(text: str) -> tuple[int, int]:
 
 
 def _microseconds(text: str, whole: str) -> int:
-    matched = re.fullmatch(r"(\d{1,8}(?:\.\d{1,3})?)(us|ms|s|)", text, re.ASCII)
-    if matched:
-        scale = {"us": 1, "ms": 1000, "": 1000, "s": 1_000_000}[matched[2]]
-        time_us = round(float(matched[1]) * scale)
-        if time_us <= LONGEST_DELAY_US:
-            return time_us
+    time_us = parse_duration_us(text, ("us", "ms", "s"), bare="ms", digits=(8, 3))
+    if time_us is not None and round(time_us) <= LONGEST_DELAY_US:
+        return round(time_us)
     raise UsageError(
         f"{whole!r} is not a delay", hint="such as 50ms, 1.5s or 50ms±10ms; 60 s at most"
     )
