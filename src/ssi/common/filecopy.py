@@ -159,6 +159,7 @@ class Copy:
             # Directories last: creating a file changes the directory's time, and needs write
             # permission.
             for path, member in reversed(directories):
+                # EPERM, EROFS, ENOTSUP: the directory may be older than the copy, and not ours.
                 with contextlib.suppress(OSError):
                     _settle(path, member)
 

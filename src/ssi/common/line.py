@@ -48,7 +48,7 @@ class Line:
 
     def write_end(self) -> None:
         """Have the peer read the end behind all that was sent."""
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError):  # ENOTCONN after a reset, which has no class
             self._writer.write_eof()
 
     async def read(self) -> bytes:
@@ -92,13 +92,14 @@ class Line:
         """
         # Let a receiving task that has just been cancelled release the reader.
         await asyncio.sleep(0)
+        # A stream repeats whatever error has broken it, such as EHOSTUNREACH or a terminal's EIO.
         with contextlib.suppress(OSError, TimeoutError):
             self._writer.write_eof()
             async with asyncio.timeout(DRAIN_S):
                 while await self._reader.read(wire.MAX_LINE):
                     pass
         self._writer.close()
-        with contextlib.suppress(ConnectionError, OSError):
+        with contextlib.suppress(OSError):
             await self._writer.wait_closed()
 
 

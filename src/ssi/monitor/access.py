@@ -106,7 +106,8 @@ class NodeAccess(Access):
 
 
 async def _hang_up(process: asyncio.subprocess.Process) -> None:
-    with contextlib.suppress(OSError, TimeoutError):  # the command has ended, or ignores SIGHUP
+    # The command has ended, has become another user's, or ignores SIGHUP.
+    with contextlib.suppress(ProcessLookupError, PermissionError, TimeoutError):
         os.killpg(process.pid, signal.SIGHUP)
         async with asyncio.timeout(1):
             await process.communicate()

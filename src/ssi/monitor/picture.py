@@ -144,6 +144,6 @@ class Picture:
             await self.changes.wait()
             for uid in {one.uid for one in self.sample.processes} - self.users.keys():
                 self.users[uid] = str(uid)
-                with contextlib.suppress(SsiError):
+                with contextlib.suppress(SsiError):  # getent fails for a user without a name
                     entry = await self.access.ask("getent", "passwd", str(uid))
                     self.users |= parse_users(entry.encode())

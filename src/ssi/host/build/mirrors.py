@@ -131,6 +131,7 @@ def _rank_origin(source: Source) -> int:
     for uri, suite in itertools.product(source.uris, source.suites):
         place = re.sub(r"^[^:]*:(//)?([^/]*@)?", "", uri).rstrip("/").replace("_", "%5f")
         for name in "InRelease", "Release":
+            # The file is only a clue: it may be missing, root's own, or have too long a name.
             with contextlib.suppress(OSError):
                 text = (LISTS / f"{place}/dists/{suite}/{name}".replace("/", "_")).read_bytes()
                 return 0 if b"Origin: Debian" in text.splitlines() else 2
@@ -140,7 +141,7 @@ def _rank_origin(source: Source) -> int:
 def _follow_list(uri: str) -> str:
     """Return the first mirror of a list in a file, which a root would lack; else return `uri`."""
     if uri.startswith("mirror+file:"):
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, PermissionError, IsADirectoryError):
             if first := re.search(r"(?m)^[^#\s]+", Path(uri.partition(":")[2]).read_text()):
                 return first[0]
     return uri

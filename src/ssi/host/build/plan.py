@@ -74,7 +74,7 @@ class Artifact:
 
 def read_record(path: Path) -> tuple[dict[str, str], str] | None:
     """Return inputs and contents from the record beside `path`, None without a valid record."""
-    with contextlib.suppress(OSError, ValueError):
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError, PermissionError, ValueError):
         match json.loads(Path(f"{path}{_RECORD}").read_text()):
             case {"format": int(form), "inputs": dict(inputs), "contents": str(contents)}:
                 return (inputs, contents) if form == FORMAT else None

@@ -64,7 +64,8 @@ def list_disks(directory: Path) -> list[Path]:
 
 def measure_disks(directory: Path) -> int:
     """Return the bytes that the disks in `directory` take."""
-    with contextlib.suppress(OSError):
+    # The cluster may just be deleted, or belong to root.
+    with contextlib.suppress(FileNotFoundError, PermissionError):
         return sum(disk.stat().st_blocks * 512 for disk in list_disks(directory))
     return 0
 
