@@ -107,12 +107,3 @@ def test_the_input_of_a_command_arrives_whole(pair):
     pair.run(1, "sh", "-c", "taskset -p 2 $(cat /run/ssi/proc/1/root/run/ssi/ssid.pid)")
     given = os.urandom(64 << 20)
     assert pair.run(1, "md5sum", given=given).split()[0] == hashlib.md5(given).hexdigest()
-
-
-@pytest.mark.parametrize(
-    ("words", "said"),
-    [("--cpus 2 --guarded", "a guarded node cannot"), ("--cpus 0", "CPUs"), ("--cpus x", "CPUs")],
-)
-def test_wrong_numbers_of_cpus(ssi, words, said):
-    done = ssi.try_("start", "1", "--new", *ssi.images.options, *words.split())
-    assert (done.status, said in done.err) == (2, True), done

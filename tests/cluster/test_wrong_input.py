@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Wrong input gives one line of error, perhaps one with the remedy, a status, and no leftovers."""
+"""Wrong input gives one line of error, perhaps one with the remedy, a status, and no leftovers.
+
+tests/unit/cli/test_refusals.py has the cases that need neither a kernel nor another user.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from ssi.host.disk import copy_disk
-from support.clusters import Cluster, Result, Ssi, started
+from support.clusters import Cluster, Result, Ssi
 
 OWN_CLUSTER = ()
 
@@ -98,68 +101,6 @@ def elsewhere(ssi: Ssi, tmp: str) -> dict[str, str]:
 # -- words -------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("node", ["0", "128", "x", "-1", "1.5", "", "³", "9" * 5000])
-@pytest.mark.parametrize("verb", ["start", "add", "rm", "exec", "console"])
-def test_a_node_that_cannot_be(ssi: Ssi, verb: str, node: str) -> None:
-    words = {"exec": ["--", "--", "true"]}.get(verb, ["--"])
-    said = refuse(ssi, verb, words[0], node, *words[1:])
-    assert "not a node number" in said or "not from 1 to 127" in said
-    assert "127" in said
-
-
-@pytest.mark.parametrize(
-    "words",
-    [
-        ["start", "-m", "1"],
-        ["start", "-s", "x"],
-        ["start", "--token", "1"],
-        ["start", "-c", "5"],
-        ["stop", "5"],
-        ["stop", "x"],
-        ["stop", "-t", "x"],
-        ["add", "10001"],
-        ["exec", "1"],
-        ["exec", "-c", "x", "1", "--", "true"],
-        ["net", "nonsense"],
-        ["start", "-p", "x"],
-    ],
-)
-def test_words_that_mean_nothing(ssi: Ssi, words: list[str]) -> None:
-    refuse(ssi, *words)
-
-
-@pytest.mark.parametrize(
-    "words",
-    [["stop"], ["add", "1"], ["rm", "1"], ["exec", "1", "--", "true"], ["console", "1"], ["net"]],
-)
-def test_no_cluster(ssi: Ssi, words: list[str]) -> None:
-    said = refuse(ssi, *words, env=elsewhere(ssi, "none"))
-    assert said == "ssi: no cluster is running\nssi: hint: start one with `ssi start`\n"
-
-
-@pytest.mark.parametrize(
-    "words",
-    [
-        ["stop", "19999"],
-        ["add", "19999", "1"],
-        ["rm", "19999", "1"],
-        ["exec", "-c", "19999", "1", "--", "true"],
-        ["console", "-c", "19999", "1"],
-    ],
-)
-def test_an_unknown_cluster(ssi: Ssi, words: list[str]) -> None:
-    assert "19999 is not running" in refuse(ssi, *words)
-
-
-def test_several_clusters_and_none_named(trio: Cluster) -> None:
-    ssi = trio.ssi
-    with started(ssi, 1) as other:
-        for words in (["stop"], ["add", "2"], ["rm", "1"], ["exec", "1", "--", "true"]):
-            said = refuse(ssi, *words)
-            assert str(trio.number) in said
-            assert str(other.number) in said
-
-
 def test_a_node_that_is_not_up(trio: Cluster) -> None:
     number = str(trio.number)
     for words in (
@@ -190,30 +131,12 @@ def start_with(ssi: Ssi, **images: Path) -> str:
     return refuse(ssi, "start", "2", "--new", *map(str, options))
 
 
-def put(directory: Path, data: bytes, mode: int = 0o755) -> Path:
+def put(directory: Path, data: bytes) -> Path:
     """Make a file that the person can read, and that is clearly no image of ours."""
     path = directory / f"odd-{len(list(directory.iterdir()))}"
     path.write_bytes(data)
-    path.chmod(mode)
+    path.chmod(0o755)
     return path
-
-
-@pytest.mark.parametrize("what", ["kernel", "ramdisk", "root"])
-def test_an_image_that_is_missing(ssi: Ssi, what: str) -> None:
-    assert "/nowhere: No such file" in start_with(ssi, **{what: Path("/nowhere")})
-    assert "Is a directory" in start_with(ssi, **{what: Path("/tmp")})
-
-
-@pytest.mark.parametrize("what", ["kernel", "ramdisk", "root"])
-def test_an_image_that_is_something_else(ssi: Ssi, what: str) -> None:
-    for path in (Path("/etc/passwd"), Path("/dev/null"), Path("/bin/sh")):
-        if (what, path) != ("kernel", Path("/bin/sh")):
-            assert f"{path} is not a {what}" in start_with(ssi, **{what: path})
-
-
-def test_a_kernel_that_may_not_be_executed(ssi: Ssi) -> None:
-    kernel = put(ssi.images.kernel.parent, b"\x7fELF", 0o644)
-    assert "may not be executed" in start_with(ssi, kernel=kernel)
 
 
 @pytest.mark.parametrize("kernel", ["/bin/true", "/bin/false", "torn"])
