@@ -6,8 +6,8 @@ from __future__ import annotations
 import dataclasses
 
 from ssi.common.errors import UsageError
+from ssi.node.services.engine.lifecycle import COMMANDS, RESTARTS
 from ssi.node.services.units import conditions, execution, sandbox, sockets, timers
-from ssi.node.services.units.lifecycle import COMMANDS, RESTARTS
 from ssi.node.services.units.syntax import parse_flag, parse_signal, parse_span
 from ssi.node.services.units.unit import Unit
 

@@ -22,6 +22,7 @@ from pathlib import Path
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import read_text
 from ssi.common.tools import BIN, PATH
+from ssi.node.services.engine.rules import Command
 from ssi.node.services.units.sandbox import describe_sandbox, has_private_tmp
 from ssi.node.services.units.syntax import (
     expand_variables,
@@ -29,7 +30,7 @@ from ssi.node.services.units.syntax import (
     parse_size,
     parse_span,
 )
-from ssi.node.services.units.unit import Command, Unit
+from ssi.node.services.units.unit import Unit
 from ssi.node.userland.accounts import Account, find_account
 from ssi.node.userland.launcher import Program
 

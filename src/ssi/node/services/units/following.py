@@ -10,8 +10,9 @@ import functools
 
 from ssi.node.base.marks import mark_process
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
-from ssi.node.services.units import execution, lifecycle
-from ssi.node.services.units.lifecycle import DOWN, Phase
+from ssi.node.services.engine import lifecycle
+from ssi.node.services.engine.lifecycle import DOWN, Phase
+from ssi.node.services.units import execution
 from ssi.node.services.units.notices import Notice, Notices
 from ssi.node.services.units.standing import Standing
 from ssi.node.userland.inside import in_userland

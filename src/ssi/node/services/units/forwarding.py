@@ -14,9 +14,9 @@ from pathlib import Path
 from ssi.common.changes import Changes
 from ssi.common.wire import Record
 from ssi.node.cluster.cluster import Cluster
+from ssi.node.services.engine.lifecycle import UP
 from ssi.node.services.units import journal, plan, stamps
 from ssi.node.services.units.catalog import Catalog
-from ssi.node.services.units.lifecycle import UP
 from ssi.node.services.units.standing import Standing
 from ssi.node.userland.inside import in_userland
 

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from ssi.common.wire import Value
-from ssi.node.services.units.lifecycle import COMMANDS
+from ssi.node.services.engine.lifecycle import COMMANDS
 from ssi.node.services.units.timers import read_zone
 from ssi.node.services.units.unit import Unit
 

@@ -26,9 +26,10 @@ from ssi.node.cluster.state.services import BY_BOOT, Order, Report, Reported, Ve
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import ServiceSupervisor
-from ssi.node.services.units import forwarding, lifecycle, plan, triggers
+from ssi.node.services.engine import lifecycle
+from ssi.node.services.engine.lifecycle import DOWN, UP, Phase
+from ssi.node.services.units import forwarding, plan, triggers
 from ssi.node.services.units.commands import LOGGER, Sockets
-from ssi.node.services.units.lifecycle import DOWN, UP, Phase
 from ssi.node.services.units.notices import Notice, Notices
 from ssi.node.services.units.runner import Runner
 from ssi.node.services.units.standing import SAVED, Run
@@ -235,7 +236,7 @@ class Manager:
             1,
             lambda: (
                 not any(
-                    lifecycle.is_main(one.run.unit, one.status) and not one.status.main
+                    lifecycle.is_main(one.rules, one.status) and not one.status.main
                     for one in self._runners.values()
                 )
             ),

@@ -20,17 +20,18 @@ from ssi.node.base.processes import find_start
 from ssi.node.base.scripts import read_script
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
-from ssi.node.services.units import execution, forwarding, journal, lifecycle, plan, sockets
+from ssi.node.services.engine import lifecycle
+from ssi.node.services.engine.lifecycle import DOWN, SKIPPED, SUCCESS, UP, Phase
+from ssi.node.services.units import execution, forwarding, journal, plan, sockets
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import PREFIX, Commands, Sockets
 from ssi.node.services.units.conditions import find_unmet
 from ssi.node.services.units.following import Follower
-from ssi.node.services.units.lifecycle import DOWN, SKIPPED, SUCCESS, UP, Phase
 from ssi.node.services.units.notices import NOTIFY_SOCKET, Notices
 from ssi.node.services.units.standing import Run, Standing
 from ssi.node.services.units.syntax import parse_signal
-from ssi.node.services.units.unit import Unit
+from ssi.node.services.units.unit import Unit, make_rules
 from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
 
@@ -165,6 +166,7 @@ class Runner(Standing):
         # A running command's place in its list must keep its meaning.
         is_at_rest = self.status.phase not in lifecycle.COMMANDS
         if not fault and is_at_rest and (not self.status.main or unit.all("ExecStart")):
+            self.rules = make_rules(unit)
             self.update(unit=unit, sockets=tuple(its))
         return fault
 
@@ -240,7 +242,7 @@ class Runner(Standing):
 
     async def _run_command(self) -> None:
         unit, status = self.run.unit, self.status
-        command = lifecycle.find_command(unit, status)
+        command = lifecycle.find_command(self.rules, status)
         assert command
         variables = self._list_variables()
         own = (
@@ -259,7 +261,7 @@ class Runner(Standing):
             return
         if self.status.action != status.action:
             return
-        is_main = lifecycle.is_main(unit, status)
+        is_main = lifecycle.is_main(self.rules, status)
         if status.phase is Phase.START and unit.type != "forking" and not status.main:
             self.follower.note(process)
         self.apply(lifecycle.on_spawned, process.pid)

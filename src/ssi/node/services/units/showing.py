@@ -11,10 +11,10 @@ from ssi.common.nodes import fold_nodes
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Value
 from ssi.node.cluster.state.services import Active
+from ssi.node.services.engine.lifecycle import NOT_STARTED, SUCCESS, Phase
 from ssi.node.services.units import sockets
 from ssi.node.services.units.catalog import is_reached
 from ssi.node.services.units.checks import INVALID, find_fault, list_ignored
-from ssi.node.services.units.lifecycle import NOT_STARTED, SUCCESS, Phase
 from ssi.node.services.units.manager import Shown
 from ssi.node.services.units.standing import Run
 from ssi.node.services.units.unit import Unit

@@ -19,10 +19,12 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import Report
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import ServiceProcess
-from ssi.node.services.units import lifecycle, plan
+from ssi.node.services.engine import lifecycle
+from ssi.node.services.engine.lifecycle import DOWN, Status
+from ssi.node.services.engine.rules import Rules
+from ssi.node.services.units import plan
 from ssi.node.services.units.commands import Sockets
-from ssi.node.services.units.lifecycle import DOWN, Status
-from ssi.node.services.units.unit import Unit
+from ssi.node.services.units.unit import Unit, make_rules
 from ssi.node.userland.inside import in_userland
 
 P = ParamSpec("P")
@@ -63,6 +65,7 @@ class Standing:
         self, run: Run, cluster: Cluster, changes: Changes, list_sockets: Callable[[Run], Sockets]
     ) -> None:
         self.run = run
+        self.rules = make_rules(run.unit)
         self.name = run.unit.name
         self.lineage = plan.lineage_of(self.name)
         self._cluster = cluster
@@ -133,13 +136,13 @@ class Standing:
 
     def apply(
         self,
-        event: Callable[Concatenate[Unit, Status, float, P], Status],
+        event: Callable[Concatenate[Rules, Status, float, P], Status],
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> None:
         """Change the status by an event of lifecycle.py."""
         before = self.status
-        now = event(self.run.unit, before, time.monotonic(), *args, **kwargs)
+        now = event(self.rules, before, time.monotonic(), *args, **kwargs)
         fields: dict[str, object] = {"status": now}
         if now.state is not before.state:
             fields["since"] = time.time()
@@ -147,5 +150,5 @@ class Standing:
             fields |= {"invocation": secrets.token_hex(16), "began": time.time()}
         if now.phase in DOWN and before.phase not in DOWN:
             fields["ended"] = time.time()
-        self._lines += lifecycle.list_news(self.run.unit, before, now)
+        self._lines += lifecycle.list_news(self.run.unit.description, before, now)
         self.update(**fields)

@@ -9,7 +9,9 @@ import re
 from collections.abc import Mapping
 
 from ssi.common.errors import UsageError
-from ssi.common.wire import Record, Value
+from ssi.common.wire import Record
+from ssi.node.services.engine.lifecycle import COMMANDS, RESTARTS
+from ssi.node.services.engine.rules import Command, Restart, Rules
 from ssi.node.services.units.syntax import parse_flag, parse_signal, parse_span, split_words
 
 TIMEOUT = "90s"
@@ -39,14 +41,6 @@ _STATUSES = {
     "NOPERM": 77,
     "CONFIG": 78,
 }
-
-
-class Command(Value):
-    """A command line of ExecStart= or its kin."""
-
-    flags: str
-    """The characters before the path: - @ : + !"""
-    words: tuple[str, ...]
 
 
 class Unit(Record):
@@ -210,3 +204,28 @@ class Unit(Record):
     def tag(self) -> str:
         """The tag of the unit's output in the syslog."""
         return self.one("SyslogIdentifier", self.name.rpartition(".")[0])
+
+
+def make_rules(unit: Unit) -> Rules:
+    """Return the rules of a unit's life cycle."""
+    interval = unit.one("StartLimitIntervalSec", unit.one("StartLimitInterval", "10s"))
+    restart = Restart(
+        results=RESTARTS[unit.choice("Restart", *RESTARTS)],
+        forced=unit.codes("RestartForceExitStatus"),
+        prevented=unit.codes("RestartPreventExitStatus"),
+        delay_s=min(parse_span(unit.one("RestartSec", "100ms")), 1e9),
+        burst=unit.number("StartLimitBurst", "5"),
+        interval_s=parse_span(interval),
+    )
+    return Rules(
+        commands={key: tuple(unit.commands(key)) for key in COMMANDS.values()},
+        restart=restart,
+        type=unit.type,
+        remains=unit.remains,
+        is_script=unit.is_script,
+        successes=unit.codes("SuccessExitStatus"),
+        start_s=unit.timeout("TimeoutStartSec"),
+        stop_s=unit.timeout("TimeoutStopSec"),
+        runtime_s=parse_span(unit.one("RuntimeMaxSec", "infinity")),
+        watchdog_s=unit.watchdog_s,
+    )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The life of a unit on one node: one status, and pure functions that change it by an event.
+"""The life of a service on one node: one status, and pure functions that change it by an event.
 
 Each phase asks for one action, which runner.py carries out and may repeat: a new ssid goes on
 from the saved status. The phases and results have systemd's names. Times are monotonic seconds.
@@ -16,13 +16,12 @@ from dataclasses import replace
 
 from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.services import Active, Order, Verb
-from ssi.node.services.units.syntax import parse_span
-from ssi.node.services.units.unit import Command, Unit
+from ssi.node.services.engine.rules import Command, Rules
 
 SUCCESS, SKIPPED, TIMEOUT, WATCHDOG = "success", "exec-condition", "timeout", "watchdog"
 
 NOT_STARTED = {SKIPPED, "dependency", "assert"}
-"""After these results the unit is inactive, and has not failed."""
+"""After these results the service is inactive, and has not failed."""
 CANNOT_EXECUTE = 203
 
 _CLEAN_SIGNALS = {-signal.SIGHUP, -signal.SIGINT, -signal.SIGTERM, -signal.SIGPIPE}
@@ -37,7 +36,7 @@ RESTARTS = {
     "on-abort": {"signal"},
     "on-watchdog": {WATCHDOG},
 }
-"""The results after which each value of Restart= starts the unit again."""
+"""The results after which each value of Restart= starts the service again."""
 
 
 class Phase(enum.StrEnum):
@@ -46,7 +45,7 @@ class Phase(enum.StrEnum):
     DEAD = "dead"
     FAILED = "failed"
     WAITING = "waiting"
-    """For the unit's former node and former processes, and for earlier units."""
+    """For the service's former node and former processes, and for earlier units."""
     PREPARE = "prepare"
     """Conditions, accounts, directories, sockets."""
     CONDITION = "condition"
@@ -92,11 +91,11 @@ _NEXT = {
 
 DOWN = {Phase.DEAD, Phase.FAILED}
 UP = {Phase.RUNNING, Phase.EXITED}
-_STOPPING = {Phase.STOP, Phase.KILL, Phase.STOP_POST, Phase.FINAL}
+STOPPING = {Phase.STOP, Phase.KILL, Phase.STOP_POST, Phase.FINAL}
 
 
 class Status(Record):
-    """A unit's state on this node."""
+    """A service's state on this node."""
 
     phase: Phase = Phase.DEAD
     index: Natural = 0
@@ -131,8 +130,8 @@ class Status(Record):
 
     @property
     def is_wanted_up(self) -> bool:
-        """Whether the unit is neither down nor on its way there."""
-        return self.phase not in DOWN and self.phase not in _STOPPING
+        """Whether the service is neither down nor on its way there."""
+        return self.phase not in DOWN and self.phase not in STOPPING
 
     @property
     def alarm(self) -> float | None:
@@ -145,16 +144,16 @@ class Status(Record):
         """systemd's ActiveState."""
         if self.phase in DOWN:
             return Active.FAILED if self.phase is Phase.FAILED else Active.INACTIVE
-        if self.phase in _STOPPING:
+        if self.phase in STOPPING:
             return Active.DEACTIVATING
         if self.phase is Phase.RELOAD:
             return Active.RELOADING
         return Active.ACTIVE if self.phase in UP else Active.ACTIVATING
 
 
-def find_command(unit: Unit, status: Status) -> Command | None:
+def find_command(rules: Rules, status: Status) -> Command | None:
     """Return the command that the present phase runs."""
-    commands = unit.commands(COMMANDS[status.phase]) if status.phase in COMMANDS else []
+    commands = rules.commands.get(COMMANDS[status.phase], ()) if status.phase in COMMANDS else ()
     return commands[status.index] if status.index < len(commands) else None
 
 
@@ -174,13 +173,13 @@ def describe_end(status: Status) -> dict[str, str]:
     return {"SERVICE_RESULT": status.result, "EXIT_CODE": how, "EXIT_STATUS": what}
 
 
-def list_news(unit: Unit, before: Status, now: Status) -> Iterator[tuple[str, bool]]:
+def list_news(description: str, before: Status, now: Status) -> Iterator[tuple[str, bool]]:
     """Yield the log's lines about a change, and whether each is an error."""
     if now.reason and now.reason != before.reason:
         yield now.reason, now.result != SKIPPED
     if now.phase in UP and before.phase not in UP:
         yield (
-            f"{'Reloaded' if before.phase is Phase.RELOAD else 'Started'} {unit.description}.",
+            f"{'Reloaded' if before.phase is Phase.RELOAD else 'Started'} {description}.",
             False,
         )
     elif before.phase is Phase.FINAL and now.phase is not Phase.FINAL and before.result == SUCCESS:
@@ -196,28 +195,28 @@ def _fail(status: Status, result: str, reason: str) -> Status:
     return replace(status, result=result, reason=reason) if status.result == SUCCESS else status
 
 
-def _enter(unit: Unit, status: Status, phase: Phase, now: float, index: int = 0) -> Status:
+def _enter(rules: Rules, status: Status, phase: Phase, now: float, index: int = 0) -> Status:
     status = replace(status, phase=phase, index=index, action=status.action + 1, deadline=None)
     if phase is Phase.START_POST and not index:
         status = replace(status, pinged=now)
     if phase is Phase.PREPARE:
-        return _begin(unit, status, now)
+        return _begin(rules, status, now)
     if phase is Phase.RUNNING:
-        return _settle(unit, status, now)
+        return _settle(rules, status, now)
     if phase is Phase.DEAD:
-        return _finish(unit, status, now)
+        return _finish(rules, status, now)
     if phase not in {*COMMANDS, Phase.FIND}:
         return status
-    if not (unit.type == "forking" if phase is Phase.FIND else find_command(unit, status)):
-        return _enter(unit, status, _NEXT[phase], now)
-    timeout_s = unit.timeout("TimeoutStopSec" if phase in _STOPPING else "TimeoutStartSec")
+    if not (rules.type == "forking" if phase is Phase.FIND else find_command(rules, status)):
+        return _enter(rules, status, _NEXT[phase], now)
+    timeout_s = rules.stop_s if phase in STOPPING else rules.start_s
     return replace(status, deadline=now + timeout_s if timeout_s < math.inf else None)
 
 
-def _begin(unit: Unit, status: Status, now: float) -> Status:
-    span_s = parse_span(unit.one("StartLimitIntervalSec", unit.one("StartLimitInterval", "10s")))
-    starts = tuple(start for start in status.starts if now - start < span_s)
-    if 0 < unit.number("StartLimitBurst", "5") <= len(starts):
+def _begin(rules: Rules, status: Status, now: float) -> Status:
+    restart = rules.restart
+    starts = tuple(start for start in status.starts if now - start < restart.interval_s)
+    if 0 < restart.burst <= len(starts):
         reason = "start request repeated too quickly; `systemctl reset-failed` allows another"
         status = replace(_fail(status, "start-limit-hit", reason), reason=reason)
         if not status.is_limited:  # else two units could start each other by OnFailure= for ever
@@ -231,79 +230,77 @@ def _begin(unit: Unit, status: Status, now: float) -> Status:
         code=None,
         text="",
         had_main=False,
-        watchdog_s=unit.watchdog_s,
+        watchdog_s=rules.watchdog_s,
         is_limited=False,
     )
 
 
-def _settle(unit: Unit, status: Status, now: float) -> Status:
+def _settle(rules: Rules, status: Status, now: float) -> Status:
     """A start or a reload is over, or the main process has ended."""
     is_good = status.result == SUCCESS
     # A script may have started no daemon.
-    remains = is_good and (unit.remains or (unit.is_script and not status.had_main))
+    remains = is_good and (rules.remains or (rules.is_script and not status.had_main))
     if status.main or remains:
         phase = Phase.RUNNING if status.main else Phase.EXITED
-        limit_s = parse_span(unit.one("RuntimeMaxSec", "infinity"))
-        deadline = status.starts[-1] + limit_s if limit_s < math.inf else None
+        deadline = status.starts[-1] + rules.runtime_s if rules.runtime_s < math.inf else None
         return replace(status, phase=phase, pending=False, deadline=deadline)
-    return _enter(unit, status, Phase.STOP, now)
+    return _enter(rules, status, Phase.STOP, now)
 
 
-def _must_restart(unit: Unit, status: Status) -> bool:
-    if not status.wanted or status.code in unit.codes("RestartPreventExitStatus"):
+def _must_restart(rules: Rules, status: Status) -> bool:
+    if not status.wanted or status.code in rules.restart.prevented:
         return False
-    is_forced = status.code in unit.codes("RestartForceExitStatus")
-    return is_forced or status.result in RESTARTS[unit.choice("Restart", *RESTARTS)]
+    return status.code in rules.restart.forced or status.result in rules.restart.results
 
 
-def _finish(unit: Unit, status: Status, now: float) -> Status:
+def _finish(rules: Rules, status: Status, now: float) -> Status:
     is_good = status.result in {SUCCESS, SKIPPED}
     status = replace(status, main=0, control=0)
     if status.again:
         status = replace(status, again=False, result=SUCCESS, reason="", code=None, restarts=0)
-        return _enter(unit, status, Phase.WAITING, now)
+        return _enter(rules, status, Phase.WAITING, now)
     status = replace(status, pending=False, ok=is_good if status.pending else status.ok)
     if not is_good:
         status = replace(status, failures=status.failures + 1)
-    if _must_restart(unit, status):
-        deadline = now + min(parse_span(unit.one("RestartSec", "100ms")), 1e9)
+    if _must_restart(rules, status):
+        deadline = now + rules.restart.delay_s
         restarts = status.restarts + 1
         return replace(status, phase=Phase.AUTO_RESTART, deadline=deadline, restarts=restarts)
     is_inactive = is_good or status.result in NOT_STARTED
     return replace(status, phase=Phase.DEAD if is_inactive else Phase.FAILED)
 
 
-def _stop(unit: Unit, status: Status, now: float) -> Status:
-    if status.phase in DOWN or status.phase in _STOPPING:
+def _stop(rules: Rules, status: Status, now: float) -> Status:
+    if status.phase in DOWN or status.phase in STOPPING:
         return status
     if status.phase in {Phase.WAITING, Phase.AUTO_RESTART}:
-        return _enter(unit, replace(status, result=SUCCESS, reason=""), Phase.DEAD, now)
+        return _enter(rules, replace(status, result=SUCCESS, reason=""), Phase.DEAD, now)
     has_started = status.phase in UP or status.phase is Phase.RELOAD
-    return _enter(unit, status, Phase.STOP if has_started else Phase.KILL, now)
+    return _enter(rules, status, Phase.STOP if has_started else Phase.KILL, now)
 
 
-def on_order(unit: Unit, status: Status, now: float, order: Order) -> Status:
+def on_order(rules: Rules, status: Status, now: float, order: Order) -> Status:
     """The replicated state has this order for the node, not necessarily a new one."""
     if order.verb is Verb.STOP:
-        return _stop(unit, replace(status, wanted=False, pending=False, again=False), now)
+        return _stop(rules, replace(status, wanted=False, pending=False, again=False), now)
     if status.wanted and status.serial == order.serial:
         return status
     status = replace(status, wanted=True, serial=order.serial, pending=True, ok=True)
     if status.phase in DOWN:
-        return _enter(unit, replace(status, again=True), Phase.DEAD, now)
-    if order.verb is Verb.RESTART or status.phase in {*_STOPPING, Phase.AUTO_RESTART}:
-        return _stop(unit, replace(status, again=True), now)
+        return _enter(rules, replace(status, again=True), Phase.DEAD, now)
+    if order.verb is Verb.RESTART or status.phase in {*STOPPING, Phase.AUTO_RESTART}:
+        return _stop(rules, replace(status, again=True), now)
     return replace(status, pending=status.phase not in UP)
 
 
-def on_reload(unit: Unit, status: Status, now: float) -> Status:
+def on_reload(rules: Rules, status: Status, now: float) -> Status:
     """A user asks for a reload."""
     if status.phase not in UP:
         return status
-    return _enter(unit, replace(status, ok=True, reason=""), Phase.RELOAD, now)
+    return _enter(rules, replace(status, ok=True, reason=""), Phase.RELOAD, now)
 
 
-def on_reset(_: Unit, status: Status, _now: float) -> Status:
+def on_reset(_: Rules, status: Status, _now: float) -> Status:
     """A user has seen the failure."""
     if status.phase is Phase.FAILED:
         status = replace(status, phase=Phase.DEAD, result=SUCCESS, reason="")
@@ -312,119 +309,119 @@ def on_reset(_: Unit, status: Status, _now: float) -> Status:
 
 
 def on_done(
-    unit: Unit, status: Status, now: float, result: str = SUCCESS, reason: str = ""
+    rules: Rules, status: Status, now: float, result: str = SUCCESS, reason: str = ""
 ) -> Status:
     """The phase's action is over, with one of systemd's results."""
     phase = status.phase
     if result == SUCCESS:
         if phase in COMMANDS:
-            return _enter(unit, replace(status, control=0), phase, now, status.index + 1)
-        return _enter(unit, status, _NEXT[phase], now)
+            return _enter(rules, replace(status, control=0), phase, now, status.index + 1)
+        return _enter(rules, status, _NEXT[phase], now)
     if phase is Phase.RELOAD:
-        return _enter(unit, replace(status, ok=False, reason=reason), Phase.RUNNING, now)
+        return _enter(rules, replace(status, ok=False, reason=reason), Phase.RUNNING, now)
     after = {Phase.WAITING: Phase.DEAD, Phase.PREPARE: Phase.FINAL}.get(phase, Phase.KILL)
     return _enter(
-        unit, _fail(status, result, reason), _NEXT[phase] if phase in _STOPPING else after, now
+        rules, _fail(status, result, reason), _NEXT[phase] if phase in STOPPING else after, now
     )
 
 
-def on_timeout(unit: Unit, status: Status, now: float) -> Status:
+def on_timeout(rules: Rules, status: Status, now: float) -> Status:
     """The deadline has passed."""
     if status.phase is Phase.AUTO_RESTART:
-        return on_done(unit, status, now)
+        return on_done(rules, status, now)
     if status.phase in UP:
-        return _stop(unit, _fail(status, TIMEOUT, "the service has reached RuntimeMaxSec="), now)
-    return on_done(unit, status, now, TIMEOUT, f"the phase {status.phase} has timed out")
+        return _stop(rules, _fail(status, TIMEOUT, "the service has reached RuntimeMaxSec="), now)
+    return on_done(rules, status, now, TIMEOUT, f"the phase {status.phase} has timed out")
 
 
-def on_watchdog(unit: Unit, status: Status, now: float) -> Status:
+def on_watchdog(rules: Rules, status: Status, now: float) -> Status:
     """The service has not sent WATCHDOG=1 in time, or asks for its end. ExecStop= is skipped."""
-    return _enter(unit, _fail(status, WATCHDOG, "the watchdog has timed out"), Phase.KILL, now)
+    return _enter(rules, _fail(status, WATCHDOG, "the watchdog has timed out"), Phase.KILL, now)
 
 
-def is_main(unit: Unit, status: Status) -> bool:
+def is_main(rules: Rules, status: Status) -> bool:
     """Return whether the present command is the service's main process, and no step towards it."""
-    return status.phase is Phase.START and unit.type in {"simple", "notify"}
+    return status.phase is Phase.START and rules.type in {"simple", "notify"}
 
 
-def on_spawned(unit: Unit, status: Status, now: float, pid: int) -> Status:
+def on_spawned(rules: Rules, status: Status, now: float, pid: int) -> Status:
     """The phase's command runs."""
-    if not is_main(unit, status):
+    if not is_main(rules, status):
         return replace(status, control=pid)
     status = replace(status, main=status.main or pid, had_main=True)
-    return on_done(unit, status, now) if unit.type == "simple" else status
+    return on_done(rules, status, now) if rules.type == "simple" else status
 
 
 def _name_result(code: int | None) -> str:
     return "signal" if code is not None and code < 0 else "exit-code"
 
 
-def on_exited(unit: Unit, status: Status, now: float, code: int | None) -> Status:
+def on_exited(rules: Rules, status: Status, now: float, code: int | None) -> Status:
     """The phase's command has ended."""
-    command = find_command(unit, status)
+    command = find_command(rules, status)
     assert command
     status, good = replace(status, control=0), {0}
     if status.phase is Phase.START:
-        status, good = replace(status, code=code), {0, *unit.codes("SuccessExitStatus")}
+        status, good = replace(status, code=code), {0, *rules.successes}
     if code in good or "-" in command.flags:
-        return on_done(unit, status, now)
+        return on_done(rules, status, now)
     is_skipped = status.phase is Phase.CONDITION and code in range(1, 255)
     reason = f"{COMMANDS[status.phase]}={command.words[0]} has ended ({describe_code(code)})"
-    return on_done(unit, status, now, SKIPPED if is_skipped else _name_result(code), reason)
+    return on_done(rules, status, now, SKIPPED if is_skipped else _name_result(code), reason)
 
 
-def on_not_executed(unit: Unit, status: Status, now: float, reason: str) -> Status:
+def on_not_executed(rules: Rules, status: Status, now: float, reason: str) -> Status:
     """The phase's program is missing, or may not be executed."""
-    command = find_command(unit, status)
+    command = find_command(rules, status)
     assert command
     if "-" not in command.flags and status.phase is not Phase.RELOAD:
         status = _fail(status, "exit-code", reason)
-    return on_exited(unit, status, now, CANNOT_EXECUTE)
+    return on_exited(rules, status, now, CANNOT_EXECUTE)
 
 
-def on_killed(_: Unit, status: Status, _now: float, code: int | None) -> Status:
+def on_killed(_: Rules, status: Status, _now: float, code: int | None) -> Status:
     """ExecStart= of a oneshot service, which no action awaits any more, has ended."""
     return replace(status, code=code)
 
 
-def on_main(unit: Unit, status: Status, now: float, pid: int) -> Status:
+def on_main(rules: Rules, status: Status, now: float, pid: int) -> Status:
     """Another process is the main process from now on; 0 if a forking service has none."""
     status = replace(status, main=pid, had_main=status.had_main or bool(pid), code=None)
-    return on_done(unit, status, now) if status.phase is Phase.FIND else status
+    return on_done(rules, status, now) if status.phase is Phase.FIND else status
 
 
-def on_main_ended(unit: Unit, status: Status, now: float, code: int | None) -> Status:
+def on_main_ended(rules: Rules, status: Status, now: float, code: int | None) -> Status:
     """The main process has ended, and has no successor."""
     status = replace(status, main=0, code=code)
-    is_ignored = unit.type != "forking" and "-" in unit.commands("ExecStart")[0].flags
-    is_clean = code in {0, *_CLEAN_SIGNALS, *unit.codes("SuccessExitStatus")} or is_ignored
-    if not is_clean and not (code is None and status.phase in _STOPPING):
+    is_ignored = rules.type != "forking" and "-" in rules.commands["ExecStart"][0].flags
+    is_clean = code in {0, *_CLEAN_SIGNALS, *rules.successes} or is_ignored
+    if not is_clean and not (code is None and status.phase in STOPPING):
         reason = f"the main process has ended ({describe_code(code)})"
         status = _fail(status, _name_result(code), reason)
     if status.phase is Phase.START:
-        return on_done(unit, status, now, "protocol", "the service has ended before READY=1")
-    return _enter(unit, status, Phase.RUNNING, now) if status.phase in UP else status
+        return on_done(rules, status, now, "protocol", "the service has ended before READY=1")
+    return _enter(rules, status, Phase.RUNNING, now) if status.phase in UP else status
 
 
-def on_main_lost(unit: Unit, status: Status, now: float) -> Status:
+def on_main_lost(rules: Rules, status: Status, now: float) -> Status:
     """The main process has died with the node to which it had moved. Restart= does not count."""
     status = replace(status, main=0, code=-signal.SIGKILL, again=status.wanted)
     reason = "the main process has died with its node"
-    return _stop(unit, _fail(status, "signal", reason), now)
+    return _stop(rules, _fail(status, "signal", reason), now)
 
 
-def on_notice(unit: Unit, status: Status, now: float, key: str, value: str) -> Status:
+def on_notice(rules: Rules, status: Status, now: float, key: str, value: str) -> Status:
     """The service has sent a line of sd_notify(3)."""
     if key == "STATUS":
         return replace(status, text=value[:200])
     if key.startswith("WATCHDOG") and status.main and status.is_wanted_up:
         if value == "trigger":
-            return on_watchdog(unit, status, now)
+            return on_watchdog(rules, status, now)
         if key == "WATCHDOG_USEC" and value.isdecimal():
             status = replace(status, watchdog_s=int(value[:15]) / 1e6)
         return replace(status, pinged=now)
     if key == "EXTEND_TIMEOUT_USEC" and value.isdecimal() and status.deadline is not None:
         return replace(status, deadline=max(status.deadline, now + int(value[:15]) / 1e6))
-    if (key, value, unit.type) == ("READY", "1", "notify") and status.phase is Phase.START:
-        return on_done(unit, status, now)
+    if (key, value, rules.type) == ("READY", "1", "notify") and status.phase is Phase.START:
+        return on_done(rules, status, now)
     return status

@@ -8,8 +8,9 @@ from hypothesis import strategies as st
 
 from ssi.common import wire
 from ssi.node.cluster.state.services import Order, Verb
-from ssi.node.services.units import lifecycle
-from ssi.node.services.units.lifecycle import COMMANDS, DOWN, UP, Phase, Status
+from ssi.node.services.engine import lifecycle
+from ssi.node.services.engine.lifecycle import COMMANDS, DOWN, UP, Phase, Status
+from ssi.node.services.units.unit import make_rules
 from support.units import make_unit
 
 
@@ -17,13 +18,14 @@ class Life:
     """Carries out each phase at once; `code` is the status of the commands."""
 
     def __init__(self, *lines: str) -> None:
-        self.unit, self.status, self.now, self.code = make_unit(*lines), Status(), 0.0, 0
+        self.rules = make_rules(make_unit(*lines))
+        self.status, self.now, self.code = Status(), 0.0, 0
         self.ran: list[str] = []
         self.processes = 0
         """The main processes that no stop has ended."""
 
     def apply(self, event, *args) -> None:
-        self.status = event(self.unit, self.status, self.now, *args)
+        self.status = event(self.rules, self.status, self.now, *args)
 
     def order(self, verb: Verb) -> None:
         self.apply(lifecycle.on_order, Order(verb, self.status.serial + 1))
@@ -39,8 +41,8 @@ class Life:
     def act(self) -> None:
         phase = self.status.phase
         if phase in COMMANDS:
-            self.ran.append(lifecycle.find_command(self.unit, self.status).words[0])
-            is_main = lifecycle.is_main(self.unit, self.status)
+            self.ran.append(lifecycle.find_command(self.rules, self.status).words[0])
+            is_main = lifecycle.is_main(self.rules, self.status)
             self.processes += is_main
             self.apply(lifecycle.on_spawned, 7)
             if is_main:
