@@ -165,4 +165,4 @@ async def run(  # noqa: PLR0915 - only wiring
         ):
             group.create_task(service)
         opening = group.create_task(open_node())
-        group.create_task(ShutdownDriver(cluster, init.executor, host, leave_node).run())
+        group.create_task(ShutdownDriver(cluster, init.engine, host, leave_node).run())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The service supervisor: units, keepalive and inittab.ssi run their processes through it.
+"""The service supervisor: the service engine runs all processes through it.
 
 This supervisor starts a process with the mark of its lineage, and follows the lineage's main
 process: a child of the launcher, or a successor that a daemon has forked on any node. A process
@@ -16,12 +16,13 @@ import os
 import signal
 import struct
 from collections.abc import Callable, Collection, Mapping, Sequence
+from pathlib import Path
 from typing import Annotated
 
 from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural, Record
 from ssi.node.base.libc import LIBC
-from ssi.node.base.marks import Mark, make_limits
+from ssi.node.base.marks import Mark, make_limits, mark_process
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import (
     EXIT_CODE,
@@ -30,6 +31,7 @@ from ssi.node.base.processes import (
     STATE,
     find_start,
     is_ending,
+    is_fork,
     read_stat,
     start_of,
 )
@@ -174,10 +176,32 @@ class ServiceSupervisor:
         """Start a job, unless one has this key already; raises OSError, SsiError."""
         await self.launcher.wait_connected()
         if mark:
-            marked = dict(enumerate(make_limits(self.launcher.pid, mark))) | dict(limits or {})
+            marked = dict(enumerate(self._make_limits(mark))) | dict(limits or {})
             program = dataclasses.replace(program, limits=list(marked.values()))
         pid = await self.launcher.start(key, program, fds)
+        return self.identify(pid, key)
+
+    def _make_limits(self, mark: Mark) -> list[tuple[int, int]]:
+        return make_limits(self.launcher.pid, mark)
+
+    def identify(self, pid: int, key: str = "") -> ServiceProcess:
+        """Return the process that has `pid` on this node now; one that is gone has no time."""
         return ServiceProcess(pid, find_start(pid), key)
+
+    def mark(self, pid: int, mark: Mark) -> None:
+        """Mark a process of this node, unless it has ended or a security module forbids that."""
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            mark_process(pid, mark)
+
+    def read_name(self, pid: int) -> bytes:
+        """Return the name of a process's program; none if the process is gone."""
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            return Path(f"/proc/{pid}/comm").read_bytes()
+        return b""
+
+    def is_new_copy(self, pid: int, name: bytes) -> bool:
+        """Return whether a process has executed the program `name` anew: a fork is a worker."""
+        return bool(name) and self.read_name(pid) == name and not is_fork(pid)
 
     async def wait(self, process: ServiceProcess) -> ProcessExit:
         """Return when a process has ended."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The distribution's units: which are enabled, what users have ordered, and what each node runs."""
+"""Which units are enabled, what users have ordered, and which services each node holds."""
 
 from __future__ import annotations
 
@@ -24,6 +24,16 @@ BY_BOOT = 1
 def is_unit_name(name: str) -> bool:
     """Return whether a unit may be called `name`."""
     return re.fullmatch(r"[\w:\\-][\w:.\\@+-]{0,199}\.[a-z]+", name, re.ASCII) is not None
+
+
+class Kind(enum.StrEnum):
+    """Where a service comes from."""
+
+    UNIT = "unit"
+    ENTRY = "entry"
+    """A line of inittab.ssi."""
+    SLOT = "slot"
+    """An instance of a program of keepalive."""
 
 
 class Verb(enum.StrEnum):
@@ -78,9 +88,9 @@ class Order(Record):
 
 
 class Report(Record):
-    """A unit's state on one node. The node *holds* the unit while processes may exist."""
+    """A service's state on one node. The node *holds* the service while processes may exist."""
 
-    unit: str
+    name: str
     node: NodeNumber
     boot: str
     state: Active
@@ -90,15 +100,16 @@ class Report(Record):
     pending: bool = False
     """Whether that start is still under way."""
     ok: bool = True
+    kind: Kind = Kind.UNIT
 
     @property
     def holds(self) -> bool:
-        """Whether another node must wait before it takes the unit over."""
+        """Whether another node must wait before it takes the service over."""
         return self.state not in {Active.INACTIVE, Active.FAILED}
 
 
 class Services(Record):
-    """All units that are enabled or have been ordered."""
+    """All units that are enabled or have been ordered, and the reports about all services."""
 
     links: Mapping[str, Links] = dataclasses.field(default_factory=dict)
     enabled: Mapping[str, str] = dataclasses.field(default_factory=dict)
@@ -107,29 +118,35 @@ class Services(Record):
     reports: tuple[Report, ...] = ()
     serial: Natural = BY_BOOT
 
-    def list_reports(self, view: View, unit: str | None = None) -> list[Report]:
-        """Return the reports of living nodes, about `unit` or about all units."""
+    def list_reports(
+        self, view: View, name: str | None = None, kind: Kind | None = Kind.UNIT
+    ) -> list[Report]:
+        """Return the reports of living nodes; None stands for any name, or any kind."""
         boots = view.boots
         return [
             one
             for one in self.reports
-            if unit in {None, one.unit} and boots.get(one.node) == one.boot
+            if name in (None, one.name)
+            and kind in (None, one.kind)
+            and boots.get(one.node) == one.boot
         ]
 
 
 def _tidy(now: Services, view: View) -> Services:
     """Return `now` without the units that nothing refers to; raises ProtocolError."""
     reports = now.list_reports(view)
-    used = {*now.enabled, *(one.unit for one in reports if one.state is not Active.INACTIVE)}
+    used = {*now.enabled, *(one.name for one in reports if one.state is not Active.INACTIVE)}
     used |= {name for name, order in now.orders.items() if order.verb is not Verb.STOP}
     if len(used) > MAX_UNITS or not all(map(is_unit_name, used)):
         raise ProtocolError(f"{len(used)} units, or a wrong name among them")
+    # A user's command may still wait for the report of a unit that has ended.
+    kept = [one for one in reports if one.name in used or one in reports[-MAX_UNITS:]]
+    kept += (one for one in now.reports if one.kind is not Kind.UNIT)
     return dataclasses.replace(
         now,
         links={name: links for name, links in now.links.items() if name in used},
         orders={name: order for name, order in now.orders.items() if name in used},
-        # A user's command may still wait for the report of a unit that has ended.
-        reports=tuple(one for one in reports if one.unit in used or one in reports[-MAX_UNITS:]),
+        reports=tuple(kept),
     )
 
 
@@ -169,23 +186,30 @@ class Give(Operation[Services], kind="give"):
 
 
 class Reported(Operation[Services], kind="report"):
-    """A unit's state has changed on a node; `once` if no other node is to run the unit."""
+    """A service's state has changed on a node; `once` for a unit that no other node is to run."""
 
     report: Report
-    once: bool
+    once: bool = False
 
     def apply(self, now: Services, view: View) -> Services:
         new, orders = self.report, dict(now.orders)
-        others = (
-            one for one in now.list_reports(view) if (one.unit, one.node) != (new.unit, new.node)
-        )
+        reports = [
+            one
+            for one in now.list_reports(view, kind=None)
+            if (one.name, one.node, one.kind) != (new.name, new.node, new.kind)
+        ]
+        if new.holds or new.kind is Kind.UNIT:  # only systemctl asks for a service that has ended
+            reports.append(new)
         # A job that has ended, as a timer's, must not run again on the next node.
-        has_ended = self.once and new.wanted and not new.holds and new.unit not in now.enabled
-        if has_ended and new.unit in orders and orders[new.unit].serial == new.serial:
-            del orders[new.unit]
-        return dataclasses.replace(now, orders=orders, reports=(*others, new))
+        has_ended = self.once and new.wanted and not new.holds and new.name not in now.enabled
+        if has_ended and new.name in orders and orders[new.name].serial == new.serial:
+            del orders[new.name]
+        return dataclasses.replace(now, orders=orders, reports=tuple(reports))
 
 
-def are_held(services: Services, view: View, node: int | None = None) -> bool:
-    """Return whether `node`, or any living node, holds a unit."""
-    return any(one.holds and node in {None, one.node} for one in services.list_reports(view))
+def are_held(
+    services: Services, view: View, node: int | None = None, kind: Kind | None = None
+) -> bool:
+    """Return whether `node`, or any living node, holds a service of `kind`, or of any kind."""
+    reports = services.list_reports(view, kind=kind)
+    return any(one.holds and node in {None, one.node} for one in reports)

@@ -78,7 +78,7 @@ def _parse(argv: Sequence[str]) -> argparse.Namespace:
 def _list_known(call: Invocation) -> list[str]:
     state = call.cluster.state
     return sorted(
-        {*state.services.links, *(one.unit for one in state.services.list_reports(state.view))}
+        {*state.services.links, *(one.name for one in state.services.list_reports(state.view))}
     )
 
 

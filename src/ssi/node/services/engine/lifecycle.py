@@ -165,6 +165,11 @@ def describe_code(code: int | None) -> str:
     return f"code=killed, signal={name}" if code < 0 else f"code=exited, status={code}"
 
 
+def to_shell_status(code: int) -> int:
+    """Return the status that a shell shows for an exit status or a negative signal."""
+    return code if code >= 0 else 128 - code
+
+
 def describe_end(status: Status) -> dict[str, str]:
     """Return the variables that tell ExecStop= and ExecStopPost= how the service has ended."""
     if status.code is None:
@@ -217,6 +222,9 @@ def _begin(rules: Rules, status: Status, now: float) -> Status:
     restart = rules.restart
     starts = tuple(start for start in status.starts if now - start < restart.interval_s)
     if 0 < restart.burst <= len(starts):
+        if restart.rest_s is not None:
+            status = replace(status, starts=(), is_limited=True)
+            return replace(status, phase=Phase.AUTO_RESTART, deadline=now + restart.rest_s)
         reason = "start request repeated too quickly; `systemctl reset-failed` allows another"
         status = replace(_fail(status, "start-limit-hit", reason), reason=reason)
         if not status.is_limited:  # else two units could start each other by OnFailure= for ever
@@ -291,6 +299,12 @@ def on_order(rules: Rules, status: Status, now: float, order: Order) -> Status:
     if order.verb is Verb.RESTART or status.phase in {*STOPPING, Phase.AUTO_RESTART}:
         return _stop(rules, replace(status, again=True), now)
     return replace(status, pending=status.phase not in UP)
+
+
+def on_adopted(rules: Rules, status: Status, now: float, pid: int) -> Status:
+    """A process that runs already becomes the main process of a service that was down."""
+    status = replace(status, wanted=True, main=pid, had_main=True, starts=(now,))
+    return _enter(rules, status, Phase.RUNNING, now)
 
 
 def on_reload(rules: Rules, status: Status, now: float) -> Status:

@@ -28,6 +28,8 @@ class Restart(Value):
     burst: int = 0
     interval_s: float = 0.0
     """The start limit: at most `burst` starts in this time. A burst of 0 is no limit."""
+    rest_s: float | None = None
+    """How long a service rests at the start limit; with None it fails."""
 
 
 class Rules(Value):

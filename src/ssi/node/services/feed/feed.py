@@ -50,8 +50,8 @@ class TakeSample(Request[Figures], kind="sample"):
 def _list_services(state: State) -> Iterator[Service]:
     nodes = collections.defaultdict(list)
     for report in state.services.list_reports(state.view):
-        if report.state is not Active.INACTIVE and report.unit.endswith((".service", ".socket")):
-            nodes[report.unit, report.state].append(report.node)
+        if report.state is not Active.INACTIVE and report.name.endswith((".service", ".socket")):
+            nodes[report.name, report.state].append(report.node)
     for (unit, active), some in nodes.items():
         yield Service(unit, units.lineage_of(unit), active, some)
     for entry in state.init.entries:

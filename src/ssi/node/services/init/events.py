@@ -111,5 +111,5 @@ async def follow_keys(cluster: Cluster, jobs: Jobs) -> None:
         logger.info("ctrl-alt-del: %d entries", len(entries))
         for entry in entries:
             key = f"ctrlaltdel.{entry.id}"
-            await jobs.run_entry(key, entry)
+            await jobs.wait(await jobs.start_entry(key, entry, None))
             jobs.forget(key)

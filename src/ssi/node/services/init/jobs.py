@@ -13,11 +13,11 @@ from collections.abc import Mapping, Sequence
 
 from ssi.common.tools import PATH
 from ssi.node.base.marks import Mark
-from ssi.node.base.processes import find_start
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.inittab import Entry
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
+from ssi.node.services.engine.lifecycle import to_shell_status
 from ssi.node.userland.launcher import LOST, Program
 
 logger = logging.getLogger(__name__)
@@ -77,27 +77,17 @@ class Jobs:
             "SSI_NODE": str(self._cluster.node),
         }
 
-    async def run_entry(self, key: str, entry: Entry, mark: Mark | None = None) -> int:
-        """Run the command of a line of inittab.ssi, as `run` does."""
+    async def start_entry(self, key: str, entry: Entry, mark: Mark | None) -> ServiceProcess:
+        """Start the command of a line of inittab.ssi, unless a job has that key already."""
         # As in inittab: the command is a line for the shell, which execs the program.
         argv = ["/bin/sh", "-c", f"exec {entry.command}"]
-        return await self.run(key, argv, self.environment, mark)
+        return await self._start(key, Program(argv, self.environment), mark)
 
-    async def run(
-        self,
-        key: str,
-        argv: Sequence[str],
-        environment: Mapping[str, str],
-        mark: Mark | None = None,
-    ) -> int:
-        """Run `argv` to its end, or the job of that key that runs or has ended; return its status.
-
-        Cancellation leaves the job alone.
-        """
-        end = await self._supervisor.wait(await self._start(key, Program(argv, environment), mark))
+    async def wait(self, process: ServiceProcess) -> int:
+        """Return a job's status once its writes are on disk. Cancellation leaves the job alone."""
+        end = await self._supervisor.wait(process)
         await self._supervisor.sync()
-        status = LOST if end.code is None else end.code
-        return status if status >= 0 else 128 - status
+        return LOST if end.code is None else to_shell_status(end.code)
 
     async def run_script(
         self, key: str, argv: Sequence[str], environment: Mapping[str, str], what: str
@@ -108,10 +98,10 @@ class Jobs:
         """
         try:
             async with asyncio.timeout(LIMIT_S):
-                status = await self.run(key, argv, environment)
+                status = await self.wait(await self._start(key, Program(argv, environment), None))
         except TimeoutError:
             logger.warning("%s takes over %.0f s: ended", what, LIMIT_S)
-            await self.stop(key)
+            await self._stop(key)
             return
         if status:
             logger.warning("%s ended with status %d", what, status)
@@ -130,10 +120,10 @@ class Jobs:
                 logger.warning("job %s: %s", key, error)
                 await asyncio.sleep(AGAIN_S)
 
-    async def stop(self, key: str) -> None:
+    async def _stop(self, key: str) -> None:
         """Stop the job under `key`: SIGTERM, then SIGKILL; return when the job is gone."""
         pid = self._launcher.pid_of(key) or 0
-        process = ServiceProcess(pid, find_start(pid), key)
+        process = self._supervisor.identify(pid, key)
         if pid and not await self._supervisor.stop(process, signal.SIGTERM, timeout_s=TERM_S):
             logger.warning("job %s does not end: killed", key)
 

@@ -5,17 +5,20 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Mapping
 
-from ssi.common.wire import Value
+from ssi.common.wire import Record
 from ssi.node.base.marks import number_lineage
 from ssi.node.cluster.state.init import Mark, Phase
 from ssi.node.cluster.state.inittab import BEFORE, IN_LEVEL, WAITED, Entry
-from ssi.node.cluster.state.services import are_held
+from ssi.node.cluster.state.services import Kind, Order, are_held
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
+from ssi.node.services.engine.plan import START, STOP
+from ssi.node.services.engine.standing import Run
 
 
-class Task(Value):
+class Task(Record):
     """An entry to be run. `key` stays the same as long as the entry need not be run again."""
 
     key: str
@@ -45,6 +48,12 @@ class Task(Value):
         return bool(re.match(r"\S*getty\s", self.entry.command))
 
 
+class EntryRun(Run):
+    """All that ssid knows of an entry on this node."""
+
+    task: Task
+
+
 def lineage_of(entry_id: str) -> int:
     """Return the number of the lineage of an entry's processes."""
     return number_lineage("entry", entry_id)
@@ -55,7 +64,7 @@ def _in_order(state: State) -> list[Entry]:
     init = state.init
     if init.shutdown and init.is_going_down:
         stopping = init.shutdown.phase is Phase.STOPPING and not are_held(
-            state.services, state.view
+            state.services, state.view, kind=Kind.UNIT
         )
         return [entry for entry in init.entries if stopping and entry.action == "shutdown"]
     first = [entry for entry in init.entries if entry.action == "sysinit"]
@@ -104,6 +113,26 @@ def list_lasting(state: State, node: int) -> frozenset[str]:
         if entry.is_for(node, state.view.init_node)
     ]
     return frozenset(task.key for task in tasks if task.respawns)
+
+
+def list_orders(state: State, node: int, runs: Mapping[str, EntryRun]) -> dict[str, Order]:
+    """Return the orders for `node`, by ID. No entry starts before the unwanted ones have ended."""
+    tasks = list_tasks(state, node)
+    unlisted = {run.task.key for run in runs.values()} - {task.key for task in tasks}
+    unwanted = unlisted and unlisted - list_lasting(state, node)
+    stops = {
+        name: STOP
+        for name, run in runs.items()
+        if run.task.key in unwanted or not run.status.wanted
+    }
+    return stops or {task.entry.id: START for task in tasks if task.entry.id not in runs}
+
+
+def list_nodes(state: State, entry_id: str) -> list[int]:
+    """Return the members that are to run an entry whenever the entry runs."""
+    view = state.view
+    lines = (entry for entry in state.init.entries if entry.id == entry_id)
+    return [node for line in lines for node in view.members if line.is_for(node, view.init_node)]
 
 
 def is_through(state: State, *, actions: tuple[str, ...]) -> bool:

@@ -18,9 +18,9 @@ from ssi.common.hostmessages import LeaveCluster, PhaseReached
 from ssi.node.base.hostline import HostLine
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import How, Phase, SetPhase, SetShutdown, Shutdown
-from ssi.node.cluster.state.services import are_held
+from ssi.node.cluster.state.services import Kind, are_held
 from ssi.node.cluster.state.view import NodeState
-from ssi.node.services.init.executor import Executor
+from ssi.node.services.engine.engine import Engine
 from ssi.node.services.init.plan import is_through
 from ssi.node.userland.wall import wall
 
@@ -61,9 +61,9 @@ def describe(shutdown: Shutdown, now_s: float) -> str:
 class ShutdownDriver:
     """Takes this node's part in a shutdown, its own or the cluster's."""
 
-    def __init__(self, cluster: Cluster, executor: Executor, host: HostLine, leave: Leave) -> None:
+    def __init__(self, cluster: Cluster, engine: Engine, host: HostLine, leave: Leave) -> None:
         self._cluster = cluster
-        self._executor = executor
+        self._engine = engine
         self._host = host
         self._leave = leave
         self._asked = asyncio.Event()
@@ -132,7 +132,7 @@ class ShutdownDriver:
 
         def has_stopped() -> bool:
             state = self._cluster.state
-            return self._executor.idle and not are_held(
+            return self._engine.is_idle(Kind.ENTRY) and not are_held(
                 state.services, state.view, self._cluster.node
             )
 
@@ -148,13 +148,13 @@ class ShutdownDriver:
         if self._phase is not Phase.STOPPING:
             return True
         return (
-            self._executor.idle
+            self._engine.is_idle(Kind.ENTRY)
             and not are_held(state.services, state.view)
             and is_through(state, actions=("shutdown",))
         )
 
     async def _wait_stopped(self, stopped: Callable[[], bool]) -> None:
-        if not await self._executor.changes.wait_within(STOPPING_S, stopped):
+        if not await self._engine.changes.wait_within(STOPPING_S, stopped):
             logger.warning("services or entries for the shutdown take over %.0f s", STOPPING_S)
 
     # -- following the host ------------------------------------------------------------------------

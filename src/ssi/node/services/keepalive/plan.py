@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The init node's next steps for registered programs, from the replicated state alone."""
+"""Where and when registered programs run, from the replicated state alone."""
 
 from __future__ import annotations
 
@@ -10,9 +10,12 @@ from ssi.node.base.marks import number_lineage
 from ssi.node.cluster.state.keepalive import Ended, Grow, Keepalive, Place
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.program import Policy, Program, Spread
+from ssi.node.cluster.state.services import Order
 from ssi.node.cluster.state.slots import ENDS, Mode, Slot, SlotState
 from ssi.node.cluster.state.state import State
-from ssi.node.cluster.state.view import View
+from ssi.node.cluster.state.view import NodeState, View
+from ssi.node.services.engine.lifecycle import Phase
+from ssi.node.services.engine.plan import START, STOP
 
 LEVELS = "2345"
 """The runlevels in which registered programs run."""
@@ -24,6 +27,30 @@ def is_time(state: State) -> bool:
     """Return whether registered programs may run now; otherwise keepalive stops them."""
     init = state.init
     return bool(init.level) and init.level in LEVELS and not init.is_going_down
+
+
+def name_of(slot: Slot) -> str:
+    """Return a slot's name as a service."""
+    return f"{slot.program}.{slot.number}"
+
+
+def list_given(state: State, node: int) -> dict[str, Slot]:
+    """Return the slots that `node` has to run or to end, by name."""
+    slots = state.keepalive.slots
+    return {name_of(one): one for one in slots if one.node == node and one.is_held(state.view)}
+
+
+def list_orders(state: State, node: int, phases: Mapping[str, Phase]) -> dict[str, Order]:
+    """Return the orders for `node`, whose runs are in `phases`. Each run starts once."""
+    may_run = state.view.state_of(node) is NodeState.UP and is_time(state)
+    orders = {}
+    for name, slot in list_given(state, node).items():
+        if name not in phases:
+            orders[name] = START
+        # Only a run that has had its turn ends the processes that a former run has left.
+        elif (slot.state in ENDS or not may_run) and phases[name] is not Phase.WAITING:
+            orders[name] = STOP
+    return orders
 
 
 def list_steps(state: State, now: float) -> tuple[Step, ...]:

@@ -14,13 +14,11 @@ from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.engine.rules import Command
+from ssi.node.services.engine.runner import PREFIX
 from ssi.node.services.units import execution
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
-
-PREFIX = "unit."
-"""The prefix of the units' job keys."""
 
 LOGGER = f"{PREFIX}log."
 

@@ -4,17 +4,15 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import dataclasses
 import functools
 
-from ssi.node.base.marks import mark_process
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, Phase
 from ssi.node.services.units import execution
 from ssi.node.services.units.notices import Notice, Notices
-from ssi.node.services.units.standing import Standing
+from ssi.node.services.units.standing import UnitStanding
 from ssi.node.userland.inside import in_userland
 
 PID_FILE_S = 0.05
@@ -23,24 +21,19 @@ PID_FILE_S = 0.05
 class Follower:
     """Follows the main process of one unit."""
 
-    def __init__(self, standing: Standing, supervisor: ServiceSupervisor, notices: Notices) -> None:
+    def __init__(
+        self, standing: UnitStanding, supervisor: ServiceSupervisor, notices: Notices
+    ) -> None:
         self._standing = standing
         self._supervisor = supervisor
         self._notices = notices
-
-    def note(self, process: ServiceProcess) -> None:
-        """Record the main process."""
-        if (mark := self._standing.mark).sessions:
-            with contextlib.suppress(OSError):
-                mark_process(process.pid, dataclasses.replace(mark, main=process.pid))
-        self._standing.update(main=process)
 
     def _set_main(self, process: ServiceProcess | None) -> None:
         """Follow another of the unit's processes as the main process."""
         process = process or ServiceProcess()
         if process.pid != self._standing.status.main or self._standing.status.phase is Phase.FIND:
-            self.note(process)
-            self._standing.apply(lifecycle.on_main, process.pid)
+            fields = self._standing.take_main(process)
+            self._standing.apply_with(fields, lifecycle.on_main, process.pid)
 
     async def _find(self, pid: int = 0) -> ServiceProcess | None:
         choice = dataclasses.replace(self._standing.choice, sessions=True)
@@ -72,8 +65,6 @@ class Follower:
     async def watch(self) -> None:
         """Wait for the end of the main process, and then follow its successor if it has one."""
         pid, unit = self._standing.status.main, self._standing.run.unit
-        if not pid:
-            return
         end = await self._supervisor.wait(self._standing.run.main)
         if unit.notifies:  # the process may have named its successor
             await self._notices.collect(everywhere=self._standing.floats)

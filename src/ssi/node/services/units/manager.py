@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This node's units: the manager passes orders to their runners, and reports their states."""
+"""This node's units as services, with their triggers, notices and the requests of systemctl."""
 
 from __future__ import annotations
 
@@ -9,31 +9,32 @@ import functools
 import logging
 import os
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Literal
 
 from ssi.common import wire
-from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.node.base import faults
-from ssi.node.base.smallfiles import PARTIAL
 from ssi.node.base.waiting import by_own_thread
-from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
-from ssi.node.cluster.state.services import BY_BOOT, Order, Report, Reported, Verb
+from ssi.node.cluster.state.services import Kind, Order
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.engine import lifecycle
-from ssi.node.services.engine.lifecycle import DOWN, UP, Phase
+from ssi.node.services.engine.engine import FrontEnd
+from ssi.node.services.engine.lifecycle import DOWN, Phase
+from ssi.node.services.engine.plan import START
+from ssi.node.services.engine.standing import Context
 from ssi.node.services.units import forwarding, plan, triggers
-from ssi.node.services.units.commands import LOGGER, Sockets
+from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.notices import Notice, Notices
-from ssi.node.services.units.runner import Runner
-from ssi.node.services.units.standing import SAVED, Run
+from ssi.node.services.units.runner import UnitRunner
+from ssi.node.services.units.standing import UnitRun
 from ssi.node.services.units.unit import Unit
+from ssi.node.services.units.workplace import Workplace
 
 logger = logging.getLogger(__name__)
 
@@ -44,7 +45,7 @@ MOST_SHOWN = 30
 class Shown(wire.Record):
     """A unit on one node, for `systemctl status`."""
 
-    run: Run
+    run: UnitRun
     processes: Sequence[tuple[int, int, str]] = ()
     """The node, the PID and the command line of each process."""
 
@@ -80,116 +81,82 @@ def _read_commands(pids: Sequence[int]) -> list[tuple[int, str]]:
     return found
 
 
-class Manager:
-    """Keeps this node's units in line with the replicated state.
+class Manager(FrontEnd[UnitRunner]):
+    """This node's units. An instance for one connection gets no order from the state."""
 
-    A unit has at most one runner here. The previous ssid's runs get their runners before any order
-    is passed on, so a restart of ssid starts no running unit again.
+    KIND = Kind.UNIT
 
-    The orders follow from the present state, not from its changes, so a missed change does no harm.
-    A runner's report is proposed whenever it differs from the last one. An instance for one
-    connection gets no order from the state, and is not reported.
-    """
-
-    def __init__(self, cluster: Cluster, supervisor: ServiceSupervisor, ics: Ics) -> None:
-        self._cluster = cluster
-        self._supervisor = supervisor
-        self._changes = Changes()
-        self._runners: dict[str, Runner] = {}
-        self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._reported: dict[str, Report] = {}
-        self._group: asyncio.TaskGroup | None = None
-        self._notices = Notices(supervisor, ics, self._take_notice)
+    def __init__(
+        self,
+        context: Context,
+        ics: Ics,
+        make_workplace: Callable[[ServiceSupervisor], Workplace] = Workplace,
+        make_notices: type[Notices] = Notices,
+    ) -> None:
+        super().__init__(context)
+        self._cluster = context.cluster
+        self._supervisor = context.supervisor
+        self._changes = context.changes
+        self._make_workplace = make_workplace
+        self._notices = make_notices(context.supervisor, ics, self._take_notice)
         self._first_serial = 0
-        self._seen: tuple[object, ...] = ()
-        cluster.on_change.append(self._on_change)
+        self._is_open = False
         ics.serve(
             ShowUnit.answered_by(self._answer_show),
             ControlUnit.answered_by(self._answer_control),
             ListProcesses.answered_by(self._answer_list),
         )
 
-    def _on_change(self, _before: State, now: State) -> None:
-        seen = now.view, now.init, now.services, self._cluster.known is None
-        if len(self._seen) != len(seen) or any(
-            a is not b for a, b in zip(seen, self._seen, strict=True)
-        ):
-            self._seen = seen
-            self._changes.notify()
+    def open(self, state: State) -> None:
+        self._first_serial = state.services.serial
+        self._notices.open()
+        self._is_open = True
+        self._changes.notify()
 
     async def run(self) -> None:
-        """Run the units until cancelled; their processes survive the cancellation."""
-        self._first_serial = (await self._cluster.wait_known()).services.serial
-        await self._supervisor.launcher.wait_connected()
-        SAVED.mkdir(mode=0o700, exist_ok=True)
-        async with contextlib.AsyncExitStack() as stack:
-            stack.callback(self._close_sockets)
-            self._group = group = await stack.enter_async_context(asyncio.TaskGroup())
-            for path in SAVED.iterdir():
-                if path.suffix != PARTIAL:
-                    self._add(wire.load(Run, wire.decode(path.read_bytes()))).take_sockets()
-            self._notices.open()
-            group.create_task(self._notices.run())
-            while True:
-                state = await self._cluster.wait_known()
-                self._reconcile(state)
-                await self._changes.wait()
+        """Deliver the units' notices, until cancelled."""
+        await self._changes.wait_for(lambda: self._is_open)
+        await self._notices.run()
 
-    def _close_sockets(self) -> None:
+    def close_sockets(self) -> None:
         """A socket's file would keep a leaving node from unmounting the root."""
-        for runner in self._runners.values():
+        for runner in self.runners.values():
             while runner.fds:
                 os.close(runner.fds.pop())
 
-    def _add(self, run: Run) -> Runner:
-        assert self._group
-        runner = Runner(
-            run, self._cluster, self._supervisor, self._changes, self._list_sockets, self._notices
-        )
-        self._runners[runner.name] = runner
-        self._tasks[runner.name] = self._group.create_task(self._follow(runner))
-        self._changes.notify()
+    def list_orders(self, state: State) -> Mapping[str, Order]:
+        phases = {
+            name: one.status.phase for name, one in self.runners.items() if not one.run.parent
+        }
+        instances = {name for name, one in self.runners.items() if one.run.parent}
+        orders = plan.list_orders(state, self._cluster.node, phases, self._first_serial)
+        return {name: order for name, order in orders.items() if name not in instances}
+
+    def create(self, name: str, _: State) -> UnitRunner:
+        return self._make_runner(UnitRun(Unit(name)))
+
+    def resume(self, saved: wire.Message) -> UnitRunner:
+        runner = self._make_runner(wire.load(UnitRun, saved))
+        runner.take_sockets()
         return runner
 
-    def _reconcile(self, state: State) -> None:
-        node, services = self._cluster.node, state.services
-        is_ready = plan.is_ready(state, node)
-        for name in sorted({*services.enabled, *services.orders, *self._runners}):
-            runner = self._runners.get(name)
-            if runner and runner.run.parent:
-                self._attend_instance(runner)
-                continue
-            order = plan.find_order(state, name, node)
-            if order.verb is not Verb.STOP:
-                # A script of the boot may itself start a unit, and wait for it.
-                if is_ready or order.serial > self._first_serial:
-                    runner = runner or self._add(Run(Unit(name)))
-                    runner.apply(lifecycle.on_order, order)
-            elif runner and not (runner.status.phase in UP and plan.must_wait_to_stop(state, name)):
-                runner.apply(lifecycle.on_order, order)
-            if runner and self._reported.get(name) != runner.report:
-                self._reported[name] = runner.report
-                self._cluster.propose(Reported(runner.report, plan.runs_once(state, name)))
-        launcher = self._supervisor.launcher
-        for key in launcher.keys:
-            if key.startswith(LOGGER):
-                launcher.forget(key)
+    def _make_runner(self, run: UnitRun) -> UnitRunner:
+        workplace = self._make_workplace(self._supervisor)
+        return UnitRunner(self._context, run, self._list_sockets, self._notices, workplace)
 
     # -- timers and sockets ------------------------------------------------------------------------
 
-    async def _follow(self, runner: Runner) -> None:
+    async def follow(self, runner: UnitRunner) -> None:
+        if runner.run.unit.kind in {"timer", "socket"}:
+            trigger = functools.partial(self._trigger, runner)
+            runner.duties.append((lambda: (runner.status.action, runner.run.unit), trigger))
         async with asyncio.TaskGroup() as group:
             group.create_task(runner.follow())
             group.create_task(triggers.follow_failures(runner, self._cluster, self._changes))
             if runner.name == forwarding.SOCKET:
                 group.create_task(forwarding.run(runner, self._cluster, self._changes))
-            if runner.run.unit.kind in {"timer", "socket"}:
-                trigger = functools.partial(self._trigger, runner)
-                group.create_task(
-                    runner.repeat(lambda: (runner.status.action, runner.run.unit), trigger)
-                )
 
-    async def _trigger(self, runner: Runner) -> None:
+    async def _trigger(self, runner: UnitRunner) -> None:
         while runner.status.phase is Phase.EXITED:
             try:
                 if runner.run.unit.kind == "timer":
@@ -199,8 +166,8 @@ class Manager:
                 logger.warning("%s: %s", runner.name, error)
             await asyncio.sleep(AGAIN_S)
 
-    def _list_sockets(self, run: Run) -> Sockets:
-        units = (one for one in self._runners.values() if one.run.unit.kind == "socket")
+    def _list_sockets(self, run: UnitRun) -> Sockets:
+        units = (one for one in self.runners.values() if one.run.unit.kind == "socket")
         return [
             (one.run.unit.one("FileDescriptorName", one.name), fd)
             for one in units
@@ -209,47 +176,41 @@ class Manager:
             and (one.name in run.sockets or one.run.unit.triggered == run.unit.name)
         ]
 
-    async def _serve(self, parent: Runner, connection: int) -> None:
+    async def _serve(self, parent: UnitRunner, connection: int) -> None:
         """Start an instance for one connection. Only this node knows the instance."""
         unit = parent.run.unit
-        count = sum(one.run.parent == parent.name for one in self._runners.values())
+        count = sum(one.run.parent == parent.name for one in self.runners.values())
         if count >= unit.number("MaxConnections", "64"):
             os.close(connection)
             return
         name = unit.triggered.replace("@.", f"@{secrets.token_hex(4)}.")
-        runner = self._add(Run(Unit(name), parent=parent.name))
+        self.runners[name] = runner = self._make_runner(UnitRun(Unit(name), parent=parent.name))
         runner.fds = [connection]
-        runner.apply(lifecycle.on_order, Order(Verb.START, BY_BOOT))
-
-    def _attend_instance(self, runner: Runner) -> None:
-        if runner.status.phase in DOWN and runner.status.failures == runner.run.handled:
-            self._tasks.pop(runner.name).cancel()
-            del self._runners[runner.name]
-            runner.close()
+        runner.apply(lifecycle.on_order, START)
 
     # -- sd_notify ---------------------------------------------------------------------------------
 
     async def _take_notice(self, notice: Notice) -> None:
-        await self._changes.wait_within(AGAIN_S, lambda: self._group is not None)
+        await self._changes.wait_within(AGAIN_S, lambda: self._is_open)
         # A command may notify before the launcher has reported its start.
         await self._changes.wait_within(
             1,
             lambda: (
                 not any(
                     lifecycle.is_main(one.rules, one.status) and not one.status.main
-                    for one in self._runners.values()
+                    for one in self.runners.values()
                 )
             ),
         )
         faults.hit("unit-notice")
-        for runner in [*self._runners.values()]:
+        for runner in [*self.runners.values()]:
             await runner.follower.take_notice(notice)
 
     # -- requests of systemctl ---------------------------------------------------------------------
 
     async def _answer_show(self, request: ShowUnit, _: Call) -> Shown | None:
-        await self._changes.wait_within(AGAIN_S, lambda: self._group is not None)
-        runner = self._runners.get(request.name)
+        await self._changes.wait_within(AGAIN_S, lambda: self._is_open)
+        runner = self.runners.get(request.name)
         if runner is None:
             return None
         if not request.with_processes or runner.status.phase in DOWN:
@@ -265,8 +226,8 @@ class Manager:
         return await by_own_thread(lambda: _read_commands(pids))
 
     async def _answer_control(self, request: ControlUnit, _: Call) -> None:
-        await self._changes.wait_within(AGAIN_S, lambda: self._group is not None)
-        for runner in [one for one in self._runners.values() if request.name in {"", one.name}]:
+        await self._changes.wait_within(AGAIN_S, lambda: self._is_open)
+        for runner in [one for one in self.runners.values() if request.name in {"", one.name}]:
             if request.action == "reload":
                 await runner.reload(waits=request.waits)
             elif request.action == "reset-failed":

@@ -8,15 +8,15 @@ line names runs only by an order, on the init node.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from ssi.node.base.marks import number_lineage
 from ssi.node.cluster.state.inittab import Entry, list_services
-from ssi.node.cluster.state.services import BY_BOOT, Links, Order, Report, Verb, list_conflicting
+from ssi.node.cluster.state.services import Links, Order, Report, Verb, list_conflicting
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
-
-STOP = Order(Verb.STOP)
+from ssi.node.services.engine.lifecycle import UP, Phase
+from ssi.node.services.engine.plan import START, STOP
 
 _NO_LINE = Entry("", "", "service", "init", "")
 _EARLY = Entry("", "", "service", "all", "")
@@ -68,20 +68,13 @@ def find_order(state: State, unit: str, node: int) -> Order:
     if order := state.services.orders.get(unit):
         return order if line.is_in(init.level) or order.level == init.level else STOP
     is_enabled = init.level in state.services.enabled.get(unit, "") and line is not _NO_LINE
-    return Order(Verb.START, BY_BOOT) if is_enabled and line.is_in(init.level) else STOP
+    return START if is_enabled and line.is_in(init.level) else STOP
 
 
 def find_report(state: State, unit: str, node: int) -> Report | None:
     """Return the last report of a living node about `unit`."""
     reports = state.services.list_reports(state.view, unit)
     return next((one for one in reports if one.node == node), None)
-
-
-def is_free(state: State, unit: str) -> bool:
-    """Return whether each node that holds `unit` is still to run the unit."""
-    nodes = list_nodes(state, unit)
-    reports = state.services.list_reports(state.view, unit)
-    return all(one.node in nodes for one in reports if one.holds)
 
 
 def _list_nearest(state: State, unit: str, node: int) -> list[int]:
@@ -165,6 +158,25 @@ def must_wait_to_stop(state: State, unit: str) -> bool:
     )
 
 
+def list_orders(
+    state: State, node: int, phases: Mapping[str, Phase], first_serial: int
+) -> dict[str, Order]:
+    """Return the orders that are due on `node`, whose units are in `phases`.
+
+    An order after `first_serial` does not wait for the boot, whose scripts may wait for that order.
+    """
+    orders, has_booted = {}, is_ready(state, node)
+    for name in sorted({*state.services.enabled, *state.services.orders, *phases}):
+        order = find_order(state, name, node)
+        if order.verb is not Verb.STOP:
+            is_due = has_booted or order.serial > first_serial
+        else:
+            is_due = name in phases and not (phases[name] in UP and must_wait_to_stop(state, name))
+        if is_due:
+            orders[name] = order
+    return orders
+
+
 def find_failed_need(state: State, unit: str, node: int) -> str:
     """Return a unit that `unit` needs and waits for, and whose start has failed; or ""."""
     needs = _list_earlier(state, unit) & {*state.services.links.get(unit, _NO_LINKS).needs}
@@ -178,7 +190,7 @@ def find_failed_need(state: State, unit: str, node: int) -> str:
 def list_followers(state: State, units: Iterable[str]) -> set[str]:
     """Return the running units that stop or restart with `units`."""
     services, found = state.services, set(units)
-    running = {one.unit for one in services.list_reports(state.view) if one.holds}
+    running = {one.name for one in services.list_reports(state.view) if one.holds}
     while new := {
         name for name in running - found if found & {*services.links.get(name, _NO_LINKS).follows}
     }:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Carries out the life cycle of one unit on this node."""
+"""The actions of a unit's phases, by systemd's settings."""
 
 from __future__ import annotations
 
@@ -9,92 +9,50 @@ import logging
 import math
 import os
 import signal
-import time
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any
+from collections.abc import Callable
 
-from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
-from ssi.common.tools import OWN_PATH
-from ssi.node.base.processes import find_start
-from ssi.node.base.scripts import read_script
-from ssi.node.cluster.cluster import Cluster
-from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
+from ssi.node.process.supervision import ServiceProcess
 from ssi.node.services.engine import lifecycle
-from ssi.node.services.engine.lifecycle import DOWN, SKIPPED, SUCCESS, UP, Phase
-from ssi.node.services.units import execution, forwarding, journal, plan, sockets
-from ssi.node.services.units.catalog import Catalog
+from ssi.node.services.engine.lifecycle import DOWN, SKIPPED, UP, Phase
+from ssi.node.services.engine.runner import DONE, Outcome
+from ssi.node.services.engine.standing import Context
+from ssi.node.services.units import plan, sockets
 from ssi.node.services.units.checks import find_fault
-from ssi.node.services.units.commands import PREFIX, Commands, Sockets
-from ssi.node.services.units.conditions import find_unmet
+from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.following import Follower
 from ssi.node.services.units.notices import NOTIFY_SOCKET, Notices
-from ssi.node.services.units.standing import Run, Standing
+from ssi.node.services.units.standing import UnitRun, UnitStanding
 from ssi.node.services.units.syntax import parse_signal
 from ssi.node.services.units.unit import Unit, make_rules
-from ssi.node.userland.inside import in_userland
-from ssi.node.userland.launcher import Program
+from ssi.node.services.units.workplace import Workplace
 
 logger = logging.getLogger(__name__)
 
 STRAYS_S = 30.0
+AT_REST = {*UP, *DOWN, Phase.AUTO_RESTART}
 
 
-class Runner(Standing):
-    """A unit on this node.
-
-    lifecycle.py decides each status, and the status is saved before its action begins, so the next
-    ssid goes on from there. One action runs at a time: a new action cancels the former one, whose
-    outcome then counts for nothing.
-
-    A unit must not start here while a former node still holds it. So a start waits until the
-    replicated state has this node's report, and each node that holds the unit is meant to run it.
-    An instance for one connection does not wait: only this node knows it.
-    """
+class UnitRunner(UnitStanding):
+    """A unit on this node. Its turn comes only after the units that it is ordered after."""
 
     def __init__(
         self,
-        run: Run,
-        cluster: Cluster,
-        supervisor: ServiceSupervisor,
-        changes: Changes,
-        list_sockets: Callable[[Run], Sockets],
+        context: Context,
+        run: UnitRun,
+        list_sockets: Callable[[UnitRun], Sockets],
         notices: Notices,
+        workplace: Workplace,
     ) -> None:
-        super().__init__(run, cluster, changes, list_sockets)
+        super().__init__(context, run, list_sockets)
         self.fds: list[int] = []
         """A socket unit's sockets, or an instance's connection."""
-        self.follower = Follower(self, supervisor, notices)
-        self._supervisor = supervisor
+        self.follower = Follower(self, context.supervisor, notices)
         self._notices = notices
-        self._commands = Commands(supervisor)
-        self._prefix = f"{PREFIX}{self.lineage:x}."
+        self._workplace = workplace
         self._opening: asyncio.Task[None] | None = None
-
-    async def follow(self) -> None:
-        """Do what the status asks for, until cancelled; the unit's processes survive that."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self.repeat(lambda: self.status.action, self._act))
-            group.create_task(self.repeat(lambda: self.status.main, self.follower.watch))
-            group.create_task(self.repeat(lambda: self.status.deadline, self._wait_deadline))
-            group.create_task(self.repeat(lambda: self.status.alarm, self._wait_alarm))
-            group.create_task(self._write_journal())
-
-    async def repeat(
-        self, read: Callable[[], object], work: Callable[[], Coroutine[Any, Any, None]]
-    ) -> None:
-        """Begin `work` anew whenever a value changes."""
-        while True:
-            value = read()
-
-            async def unless_changed(value: object = value) -> None:
-                if read() == value:
-                    await work()
-
-            async with asyncio.TaskGroup() as group:
-                task = group.create_task(unless_changed())
-                await self._changes.wait_for(lambda value=value: read() != value)  # type: ignore[misc]
-                task.cancel()
+        self.duties.append((lambda: self.status.alarm, self._wait_alarm))
+        self.duties.append((lambda: True, self._write_journal))
 
     async def _write_journal(self) -> None:
         while True:
@@ -104,17 +62,14 @@ class Runner(Standing):
                 logger.log(
                     logging.WARNING if is_error else logging.DEBUG, "%s: %s", self.name, text
                 )
-            await in_userland(lambda lines=lines: journal.write(self.name, lines))  # type: ignore[misc]
+            await self._workplace.write_journal(self.name, lines)
 
-    async def _wait_deadline(self) -> None:
-        if (deadline := self.status.deadline) is not None:
-            await asyncio.sleep(deadline - time.monotonic())
-            if self.status.deadline == deadline:
-                self.apply(lifecycle.on_timeout)
+    async def _watch_main(self) -> None:
+        await self.follower.watch()
 
     async def _wait_alarm(self) -> None:
         if (alarm := self.status.alarm) is not None:
-            await asyncio.sleep(alarm - time.monotonic())
+            await asyncio.sleep(alarm - asyncio.get_running_loop().time())
             # ssid may have been away, and not the service.
             await self._notices.collect(everywhere=self.floats)
             if self.status.alarm == alarm:
@@ -122,44 +77,16 @@ class Runner(Standing):
 
     # -- the phases' actions -----------------------------------------------------------------------
 
-    async def _act(self) -> None:
-        phase, action = self.status.phase, self.status.action
-        self._forget_jobs()
-        actions: dict[Phase, Callable[[], Awaitable[tuple[str, str] | None]]] = {
-            Phase.WAITING: self._wait_turn,
-            Phase.PREPARE: self._prepare,
-            Phase.FIND: self.follower.find_first,
-            Phase.KILL: self._kill,
-            Phase.FINAL: self._clean,
-            **dict.fromkeys(lifecycle.COMMANDS, self._run_command),
-        }
-        if phase not in actions:
-            self._commands.close()
-            return
-        try:
-            outcome = await actions[phase]()
-        except (OSError, SsiError, ValueError) as error:
-            outcome = "resources", str(error)
-        if outcome and self.status.action == action:
-            self.apply(lifecycle.on_done, *outcome)
-
-    def _forget_jobs(self) -> None:
-        launcher = self._supervisor.launcher
-        has_main = self.status.main or self.status.control
-        used = {f"{self._prefix}{self.status.action}", has_main and self.run.main.key}
-        for key in launcher.keys - used:
-            if key.startswith(self._prefix):
-                launcher.forget(key)
+    async def _carry_out(self, phase: Phase) -> Outcome:
+        if phase is Phase.FIND:
+            return await self.follower.find_first()
+        if phase in AT_REST:
+            self._workplace.close()
+        return await super()._carry_out(phase)
 
     async def reread(self) -> str:
         """Read the unit's files again; return why the unit cannot start, or ""."""
-
-        def load() -> tuple[Unit, list[str]]:
-            catalog = Catalog()
-            unit = catalog.load(self.name)
-            return unit, catalog.list_sockets(unit)
-
-        unit, its = await in_userland(load)
+        unit, its = await self._workplace.load(self.name)
         if not unit.paths or unit.name != self.name:
             return "the unit is masked" if unit.is_masked else "the unit is not found"
         fault = find_fault(unit)
@@ -170,51 +97,33 @@ class Runner(Standing):
             self.update(unit=unit, sockets=tuple(its))
         return fault
 
-    async def _wait_turn(self) -> tuple[str, str]:
+    def _is_turn(self) -> bool:
+        state, node = self._cluster.state, self._cluster.node
+        return super()._is_turn() and not plan.must_wait_to_start(state, self.name, node)
+
+    async def _wait_turn(self) -> Outcome:
         if fault := await self.reread():
             return "bad-setting", fault
         cluster, name = self._cluster, self.name
-
-        def is_turn() -> bool:
-            state = cluster.known
-            is_held = state and plan.find_report(state, name, cluster.node) == self.report
-            if not (state and is_held):
-                return False
-            return plan.is_free(state, name) and not plan.must_wait_to_start(
-                state, name, cluster.node
-            )
-
         if self.run.parent:
-            return SUCCESS, ""
-        await self._changes.wait_for(is_turn)
+            return DONE
+        await super()._wait_turn()
         if need := plan.find_failed_need(cluster.state, name, cluster.node):
             return "dependency", f"{need}, which the unit needs, has failed"
         if self.run.unit.kind == "service" and plan.runs_once(cluster.state, name):
             await self._supervisor.clear(self.choice, name, timeout_s=STRAYS_S)
         await self._supervisor.wait_disks()
-        return SUCCESS, ""
+        return DONE
 
-    async def _prepare(self) -> tuple[str, str]:
+    async def _prepare(self) -> Outcome:
         unit = self.run.unit
         self.update(own_run=not plan.runs_once(self._cluster.state, self.run.parent or self.name))
-        for kind, result in ("Condition", SKIPPED), ("Assert", "assert"):
-            if any(key.startswith(f"Unit.{kind}") for key in unit.settings) and (
-                unmet := await in_userland(lambda kind=kind: find_unmet(unit, kind))  # type: ignore[misc]
-            ):
-                return result, unmet
-        if unit.flag("DynamicUser"):
-            user = execution.name_user(unit)
-            argv = ["sh", "-c", read_script("add-account.sh"), "sh", user, unit.one("Group", user)]
-            key = f"{self._prefix}{self.status.action}"
-            await self._commands.run_helper(key, unit, Program(argv, {"PATH": OWN_PATH}))
-        if unit.kind in {"service", "socket"}:
-            await self.in_its_view(lambda: execution.make_directories(unit))
-        if self.name == forwarding.SOCKET:
-            await in_userland(forwarding.give_up_link)
+        if (outcome := await self._workplace.prepare(self.run, self.key)) != DONE:
+            return outcome
         if unit.kind == "socket" and not self.fds:
             self._opening = asyncio.create_task(self._open_sockets(unit))
             await asyncio.shield(self._opening)
-        return SUCCESS, ""
+        return DONE
 
     async def _open_sockets(self, unit: Unit) -> None:
         self.fds = await self.in_its_view(lambda: sockets.open_sockets(unit))
@@ -240,69 +149,46 @@ class Runner(Standing):
             variables |= lifecycle.describe_end(status)
         return variables
 
-    async def _run_command(self) -> None:
-        unit, status = self.run.unit, self.status
+    async def _spawn(self) -> ServiceProcess:
+        status, given = self.status, None
         command = lifecycle.find_command(self.rules, status)
         assert command
-        variables = self._list_variables()
-        own = (
-            [("connection", fd) for fd in self.fds]
-            if self.run.parent
-            else self._list_sockets(self.run)
-        )
-        key, given = f"{self._prefix}{status.action}", own if status.phase is Phase.START else None
+        if status.phase is Phase.START:
+            connection = [("connection", fd) for fd in self.fds]
+            given = connection if self.run.parent else self._list_sockets(self.run)
         try:
-            process = await self._commands.start(key, unit, command, self.mark, variables, given)
+            return await self._workplace.start(
+                self.key, self.run.unit, command, self.mark, self._list_variables(), given
+            )
         except (FileNotFoundError, PermissionError) as error:
             if "-" in command.flags:
                 self.log(f"ignored: {error}")
             if self.status.action == status.action:
                 self.apply(lifecycle.on_not_executed, str(error))
-            return
-        if self.status.action != status.action:
-            return
-        is_main = lifecycle.is_main(self.rules, status)
-        if status.phase is Phase.START and unit.type != "forking" and not status.main:
-            self.follower.note(process)
-        self.apply(lifecycle.on_spawned, process.pid)
-        if not is_main:
-            end = await self._supervisor.wait(process)
-            if self.status.action == status.action:
-                self.apply(lifecycle.on_exited, end.code)
+            raise  # the action is over, so this counts for nothing
 
-    def _list_jobs(self) -> list[ServiceProcess]:
-        launcher = self._supervisor.launcher
-        jobs = (
-            (key, launcher.pid_of(key)) for key in launcher.keys if key.startswith(self._prefix)
-        )
-        return [ServiceProcess(pid, find_start(pid), key) for key, pid in jobs if pid]
-
-    async def _kill(self) -> tuple[str, str]:
+    async def _kill(self) -> Outcome:
         unit, supervisor = self.run.unit, self._supervisor
-        number, timeout_s = (
-            parse_signal(unit.one("KillSignal", "TERM")),
-            unit.timeout("TimeoutStopSec"),
-        )
+        number, timeout_s = parse_signal(unit.one("KillSignal", "TERM")), self.rules.stop_s
         if self.status.result == lifecycle.WATCHDOG:
             number = parse_signal(unit.one("WatchdogSignal", "ABRT"))
         if not unit.flag("SendSIGKILL", default=True):
             timeout_s = math.inf  # the unit stays held: its data allows no second process
         if unit.kill_mode == "none" or unit.kind in {"timer", "target"}:
-            return SUCCESS, ""
-        began_s = time.monotonic()
+            return DONE
+        began_s = asyncio.get_running_loop().time()
         if unit.kill_mode != "control-group":
             limit_s = timeout_s if timeout_s < math.inf else None
-            for process in (*self._list_jobs(), self.run.main):
-                await supervisor.stop(process, number, timeout_s=limit_s, group=False)
+            await self._stop_commands(number, limit_s, group=False)
         if unit.kill_mode != "process":
             await self._end_all(number if unit.kill_mode != "mixed" else signal.SIGKILL, timeout_s)
         if self.status.control and self.status.control == self.run.main.pid:
             with contextlib.suppress(TimeoutError):
                 end = await asyncio.wait_for(supervisor.wait(self.run.main), 1)
                 self.apply(lifecycle.on_killed, end.code)
-        is_late = time.monotonic() - began_s >= timeout_s
+        is_late = asyncio.get_running_loop().time() - began_s >= timeout_s
         await self._changes.wait_within(1, lambda: not self.status.main)
-        return (lifecycle.TIMEOUT, "the processes had to be killed") if is_late else (SUCCESS, "")
+        return (lifecycle.TIMEOUT, "the processes had to be killed") if is_late else DONE
 
     async def _end_all(self, number: int, timeout_s: float) -> None:
         lineages = self._supervisor.lineages
@@ -315,14 +201,12 @@ class Runner(Standing):
             os.close(fd)
         self.fds = []
 
-    def close(self) -> None:
-        """Forget a unit that is down."""
+    def forget(self) -> None:
         self._close_sockets()
-        self._commands.close()
-        self._forget_jobs()
-        self.path.unlink(missing_ok=True)
+        self._workplace.close()
+        super().forget()
 
-    async def _clean(self) -> tuple[str, str]:
+    async def _clean(self) -> Outcome:
         unit = self.run.unit
         if unit.all("ExecStopPost") and unit.kill_mode not in {"process", "none"}:
             await self._end_all(signal.SIGKILL, 0)
@@ -330,21 +214,15 @@ class Runner(Standing):
             await asyncio.wait([self._opening])
         self._close_sockets()
         if unit.kind in {"service", "socket"} and self.status.result != SKIPPED:
-            restarts = self.status.wanted
-
-            def remove() -> None:
-                execution.remove_directories(unit, restarts=restarts)
-                sockets.remove_files(unit)
-
-            await self.in_its_view(remove)
+            await self._workplace.clean(self.run)
             await self._supervisor.sync()
-        return SUCCESS, ""
+        return DONE
 
     async def reload(self, *, waits: bool) -> None:
         """Reload the unit once its start or last reload is over; raises SsiError."""
         if not waits and self.status.phase not in UP:
             return  # the caller may be a command of this start
-        await self._changes.wait_for(lambda: self.status.phase in {*UP, *DOWN, Phase.AUTO_RESTART})
+        await self._changes.wait_for(lambda: self.status.phase in AT_REST)
         if self.status.phase not in UP:
             raise SsiError(f"{self.name} is not active, cannot reload.")
         unit = self.run.unit

@@ -16,7 +16,7 @@ from ssi.node.services.units import sockets
 from ssi.node.services.units.catalog import is_reached
 from ssi.node.services.units.checks import INVALID, find_fault, list_ignored
 from ssi.node.services.units.manager import Shown
-from ssi.node.services.units.standing import Run
+from ssi.node.services.units.standing import UnitRun
 from ssi.node.services.units.unit import Unit
 
 _WORST_FIRST = (
@@ -61,9 +61,9 @@ class Picture(Value):
     zone: dt.tzinfo
 
     @property
-    def run(self) -> Run:
+    def run(self) -> UnitRun:
         """The run that speaks for the unit."""
-        runs = [shown.run for _, shown in sorted(self.nodes.items())] or [Run(self.unit)]
+        runs = [shown.run for _, shown in sorted(self.nodes.items())] or [UnitRun(self.unit)]
         return min(runs, key=lambda run: _WORST_FIRST.index(run.status.state))
 
     @property

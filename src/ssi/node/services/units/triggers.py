@@ -22,7 +22,7 @@ from ssi.node.cluster.state.view import View
 from ssi.node.services.units import plan, stamps, timers
 from ssi.node.services.units.calendar import parse_event
 from ssi.node.services.units.orders import give
-from ssi.node.services.units.runner import Runner
+from ssi.node.services.units.runner import UnitRunner
 from ssi.node.services.units.timers import Times
 from ssi.node.userland.inside import in_userland
 
@@ -36,7 +36,7 @@ PAUSE_S = 1.0
 """A socket or OnFailure= starts a service that fails no more often than this."""
 
 
-async def _begin_timer(runner: Runner, view: View) -> tuple[Times, float]:
+async def _begin_timer(runner: UnitRunner, view: View) -> tuple[Times, float]:
     """Return a timer's times and its stamp. On its next node, a timer goes on where it was."""
     run = runner.run
 
@@ -63,7 +63,7 @@ def _runs(cluster: Cluster, service: str) -> bool:
     )
 
 
-async def _start(runner: Runner, cluster: Cluster, name: str) -> None:
+async def _start(runner: UnitRunner, cluster: Cluster, name: str) -> None:
     """Order a unit's start, and log a refusal. An order that has timed out still takes effect."""
     while True:
         try:
@@ -77,12 +77,12 @@ async def _start(runner: Runner, cluster: Cluster, name: str) -> None:
         return
 
 
-async def _save(runner: Runner, times: Times) -> Times:
+async def _save(runner: UnitRunner, times: Times) -> Times:
     await in_userland(partial(stamps.write_record, runner.name, times))
     return times
 
 
-async def _elapse(runner: Runner, cluster: Cluster, times: Times) -> None:
+async def _elapse(runner: UnitRunner, cluster: Cluster, times: Times) -> None:
     """Order the owed start, unless a killed ssid or a dead node has given that order."""
     service = runner.run.unit.triggered
     order = cluster.state.services.orders.get(service)
@@ -91,7 +91,7 @@ async def _elapse(runner: Runner, cluster: Cluster, times: Times) -> None:
     await in_userland(partial(stamps.write_stamp, runner.name, times.elapsed))
 
 
-async def follow_timer(runner: Runner, cluster: Cluster, changes: Changes) -> None:
+async def follow_timer(runner: UnitRunner, cluster: Cluster, changes: Changes) -> None:
     """Start the timer's service each time that the timer elapses, until cancelled."""
     unit, service = runner.run.unit, runner.run.unit.triggered
     action = runner.status.action
@@ -135,7 +135,7 @@ async def follow_timer(runner: Runner, cluster: Cluster, changes: Changes) -> No
         faults.hit("timer-elapsed")
 
 
-async def follow_failures(runner: Runner, cluster: Cluster, changes: Changes) -> None:
+async def follow_failures(runner: UnitRunner, cluster: Cluster, changes: Changes) -> None:
     """Start the units of OnFailure= after each failure, until cancelled."""
     while True:
         await changes.wait_for(lambda: runner.status.failures > runner.run.handled)
@@ -158,10 +158,10 @@ async def _wait_client(fds: Sequence[int]) -> int:
 
 
 async def follow_socket(
-    runner: Runner,
+    runner: UnitRunner,
     cluster: Cluster,
     changes: Changes,
-    serve: Callable[[Runner, int], Awaitable[None]],
+    serve: Callable[[UnitRunner, int], Awaitable[None]],
 ) -> None:
     """Start the socket's service for each client, or `serve` each connection; until cancelled."""
     unit, node = runner.run.unit, cluster.node

@@ -8,6 +8,7 @@ from ssi.node.cluster.state.inittab import parse_inittab
 from ssi.node.cluster.state.services import Active, Give, Links, Report, Reported, SetEnabled, Verb
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
+from ssi.node.services.engine.plan import is_turn
 from ssi.node.services.units import plan
 from support.operations import apply_all
 
@@ -84,9 +85,12 @@ def test_a_unit_waits_for_the_node_that_gives_it_up() -> None:
     members = Members(cron=Links())
     members.report("cron", 1, Active.ACTIVE)
     members.read(LINES.replace("service:*", "service@2:*"))
-    assert not plan.is_free(members.state, "cron.service")
+    members.report("cron", 2, Active.ACTIVATING)
+    own = plan.find_report(members.state, "cron.service", 2)
+    nodes = plan.list_nodes(members.state, "cron.service")
+    assert not is_turn(members.state, own, nodes)
     members.kill(1)
-    assert plan.is_free(members.state, "cron.service")
+    assert is_turn(members.state, own, nodes)
 
 
 def test_a_job_that_has_ended_does_not_run_on_the_next_node() -> None:

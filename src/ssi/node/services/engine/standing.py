@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Where one service stands on this node. Each change is saved for the next ssid."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import secrets
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, ClassVar, Concatenate, Generic, ParamSpec, TypeVar
+
+from ssi.common import wire
+from ssi.common.changes import Changes
+from ssi.common.wire import Record
+from ssi.node.base.smallfiles import replace_file
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.services import Kind
+from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
+from ssi.node.services.engine.lifecycle import DOWN, Status
+from ssi.node.services.engine.rules import Rules
+
+SAVED = Path("/run/ssi/units")
+
+
+@dataclasses.dataclass(slots=True)
+class Context:
+    """What all services of a node share."""
+
+    cluster: Cluster
+    supervisor: ServiceSupervisor
+    directory: Path = SAVED
+    clock: Callable[[], float] = time.time
+    changes: Changes = dataclasses.field(default_factory=Changes)
+    """Notified when a run has changed, or a part of the state on which services depend."""
+    is_leaving: bool = False
+
+
+class Run(Record):
+    """What ssid knows of a service on this node; each kind adds to it. Times are Unix times."""
+
+    _: dataclasses.KW_ONLY
+    status: Status = Status()
+    main: ServiceProcess = ServiceProcess()
+    invocation: str = ""
+    since: float = 0.0
+    """When the service's ActiveState changed last."""
+    began: float = 0.0
+    ended: float = 0.0
+
+
+P = ParamSpec("P")
+R = TypeVar("R", bound=Run)
+
+
+class Standing(Generic[R]):
+    """A service's run. Only lifecycle.py decides a status, which is saved before a task sees it."""
+
+    KIND: ClassVar[Kind]
+
+    def __init__(self, context: Context, run: R, name: str, lineage: int, rules: Rules) -> None:
+        self.run = run
+        self.name = name
+        self.lineage = lineage
+        self.rules = rules
+        self._context = context
+        self._updated = asyncio.Event()
+        self._path = context.directory / f"{lineage:x}.{self.KIND}"
+
+    @property
+    def status(self) -> Status:
+        """The service's status."""
+        return self.run.status
+
+    def update(self, **fields: Any) -> None:  # noqa: ANN401
+        """Change and save the run."""
+        run = dataclasses.replace(self.run, **fields)
+        if run != self.run:
+            self.run = run
+            replace_file(self._path, wire.encode(run))
+            self._updated.set()
+            self._context.changes.notify()
+
+    def apply(
+        self,
+        event: Callable[Concatenate[Rules, Status, float, P], Status],
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> None:
+        """Change the status by an event of lifecycle.py."""
+        self.apply_with({}, event, *args, **kwargs)
+
+    def apply_with(
+        self,
+        fields: dict[str, object],
+        event: Callable[Concatenate[Rules, Status, float, P], Status],
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> None:
+        """Change the status and further fields of the run: the next ssid finds both or neither."""
+        before, unix_s = self.status, self._context.clock()
+        now = event(self.rules, before, asyncio.get_running_loop().time(), *args, **kwargs)
+        if now == before and not fields:
+            return
+        fields = {**fields, "status": now}
+        if now.state is not before.state:
+            fields["since"] = unix_s
+        if now.starts[-1:] != before.starts[-1:] and now.starts:
+            fields |= {"invocation": secrets.token_hex(16), "began": unix_s}
+        if now.phase in DOWN and before.phase not in DOWN:
+            fields["ended"] = unix_s
+        self.update(**fields)
+        self._log_change(before, now)
+
+    def _log_change(self, before: Status, now: Status) -> None:
+        """Log a change of the status, in the words of the service's kind."""
+        raise NotImplementedError
+
+    def forget(self) -> None:
+        """Remove the saved run."""
+        self._path.unlink(missing_ok=True)

@@ -1,0 +1,143 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The entries of inittab.ssi as services, with sysvinit's rule for restarts."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any
+
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.node.base.marks import Mark
+from ssi.node.cluster.state.init import Ran
+from ssi.node.cluster.state.inittab import Entry
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.services import Kind, Order, Report
+from ssi.node.cluster.state.state import State
+from ssi.node.process.lineages import Choice
+from ssi.node.process.supervision import ServiceProcess
+from ssi.node.services.engine.engine import FrontEnd
+from ssi.node.services.engine.lifecycle import (
+    DOWN,
+    RESTARTS,
+    Phase,
+    Status,
+    to_shell_status,
+)
+from ssi.node.services.engine.rules import Command, Restart, Rules
+from ssi.node.services.engine.runner import DONE, Outcome, Runner
+from ssi.node.services.engine.standing import Context
+from ssi.node.services.init import plan
+from ssi.node.services.init.jobs import AGAIN_S, TERM_S
+from ssi.node.services.init.plan import EntryRun
+from ssi.node.userland.launcher import LOST
+
+logger = logging.getLogger(__name__)
+
+RESPAWN = Restart(RESTARTS["always"], burst=10, interval_s=120.0, rest_s=300.0)
+
+StartEntry = Callable[[str, Entry, Mark | None], Awaitable[ServiceProcess]]
+
+
+class EntryRunner(Runner[EntryRun]):
+    """An entry on this node. The processes that its command leaves behind run on."""
+
+    KIND = Kind.ENTRY
+
+    def __init__(self, context: Context, run: EntryRun, start: StartEntry) -> None:
+        entry = run.task.entry
+        restart = RESPAWN if run.task.respawns else Restart()
+        rules = Rules({"ExecStart": (Command("", (entry.command,)),)}, restart)
+        super().__init__(context, run, entry.id, plan.lineage_of(entry.id), rules)
+        self._start = start
+
+    @property
+    def report(self) -> Report | None:
+        return super().report if self.run.task.is_exclusive else None
+
+    def list_operations(self, state: State) -> Iterable[Operation[Any]]:
+        yield from super().list_operations(state)
+        if self.status.phase in DOWN and self.status.wanted:
+            yield Ran(self.run.task.mark)
+
+    def list_nodes(self, state: State) -> list[int]:
+        return plan.list_nodes(state, self.name)
+
+    def is_over(self, _: State) -> bool:
+        return self.status.phase in DOWN and not self.status.wanted
+
+    def _log_change(self, before: Status, now: Status) -> None:
+        if before.main and not now.main and now.wanted:
+            status = LOST if now.code is None else to_shell_status(now.code)
+            if self.run.task.respawns:
+                logger.info("entry %s ended with status %d", self.name, status)
+            elif status:
+                logger.warning("entry %s ended with status %d", self.name, status)
+        if now.is_limited and not before.is_limited:
+            logger.error(
+                "entry %s ends as soon as it begins: %d starts in %.0f s, again in %.0f s",
+                self.name,
+                RESPAWN.burst,
+                RESPAWN.interval_s,
+                RESPAWN.rest_s,
+            )
+
+    async def _carry_out(self, phase: Phase) -> Outcome:
+        """Repeat an action that fails: the entry would else count as run."""
+        while True:
+            try:
+                return await super()._carry_out(phase)
+            except (OSError, SsiError) as error:
+                logger.warning("entry %s: %s", self.name, error)
+                await asyncio.sleep(AGAIN_S)
+
+    async def _wait_turn(self) -> Outcome:
+        await super()._wait_turn()
+        if self.run.task.is_exclusive:
+            others = {*self.list_nodes(self._cluster.state)} - {self._cluster.node}
+            choice = Choice(self.lineage, floats=True, spared=tuple(sorted(others)))
+            await self._supervisor.clear(choice, f"entry {self.name}", timeout_s=TERM_S)
+            await self._supervisor.wait_disks()
+        return DONE
+
+    async def _spawn(self) -> ServiceProcess:
+        task, mark = self.run.task, None
+        if task.is_exclusive or task.has_own_run:
+            mark = Mark(self.lineage, self._cluster.node, floats=True, own_run=task.has_own_run)
+        return await self._start(self.key, task.entry, mark)
+
+    async def _kill(self) -> Outcome:
+        if not await self._stop_commands(signal.SIGTERM, TERM_S, group=True):
+            logger.warning("entry %s does not end: killed", self.name)
+        return DONE
+
+    async def _clean(self) -> Outcome:
+        # A stop does not wait for the root, which stands still without a quorum.
+        if self.status.wanted:
+            await self._unless(lambda: not self.status.wanted, self._supervisor.sync())
+        return DONE
+
+
+class Entries(FrontEnd[EntryRunner]):
+    """This node's entries, by their IDs."""
+
+    KIND = Kind.ENTRY
+
+    def __init__(self, context: Context, start: StartEntry) -> None:
+        super().__init__(context)
+        self._start = start
+
+    def list_orders(self, state: State) -> Mapping[str, Order]:
+        runs = {name: runner.run for name, runner in self.runners.items()}
+        return plan.list_orders(state, self._context.cluster.node, runs)
+
+    def create(self, name: str, state: State) -> EntryRunner:
+        tasks = plan.list_tasks(state, self._context.cluster.node)
+        [task] = (one for one in tasks if one.entry.id == name)
+        return EntryRunner(self._context, EntryRun(task), self._start)
+
+    def resume(self, saved: wire.Message) -> EntryRunner:
+        return EntryRunner(self._context, wire.load(EntryRun, saved), self._start)

@@ -1,0 +1,220 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Keepalive's programs as services. No node restarts one: `Ended` has the rule for the cluster.
+
+A program that daemonizes ends at once, and one of its descendants is the daemon from then on.
+A daemon may also replace itself at any time, as nginx does for an upgrade.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import functools
+import logging
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any
+
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.node.base.marks import Mark
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.cluster.state.keepalive import Ended, Moved, Started
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.program import Program, Spread
+from ssi.node.cluster.state.services import Kind, Order
+from ssi.node.cluster.state.slots import UNKNOWN, Slot, SlotState
+from ssi.node.cluster.state.state import State
+from ssi.node.process.lineages import Choice
+from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
+from ssi.node.services.engine import lifecycle
+from ssi.node.services.engine.engine import FrontEnd
+from ssi.node.services.engine.lifecycle import (
+    DOWN,
+    STOPPING,
+    Status,
+    to_shell_status,
+)
+from ssi.node.services.engine.rules import Command, Rules
+from ssi.node.services.engine.runner import DONE, Outcome, Runner
+from ssi.node.services.engine.standing import Context, Run
+from ssi.node.services.keepalive import plan
+from ssi.node.services.keepalive.starting import start_program
+
+logger = logging.getLogger(__name__)
+
+CANNOT_START = 127
+
+DAEMONIZES_S = 60.0
+"""A program that exits with status 0 within this time may have daemonized."""
+
+SETTLES_S = 0.5
+"""A process counts as the daemon after this time: daemonizing creates intermediate processes."""
+
+StartProgram = Callable[[ServiceSupervisor, str, Program, Mark], Awaitable[ServiceProcess]]
+
+
+class SlotRun(Run):
+    """All that ssid knows of one run of a slot on this node."""
+
+    slot: Slot
+    """The slot as it was given to this node."""
+    program: Program
+    state: SlotState = SlotState.OK
+    started: float = 0.0
+    exit_status: int | None = None
+    """The status of an end that nobody has asked for."""
+    moved: tuple[int, str] | None = None
+    """The node to which the process has moved, and its boot ID."""
+
+
+class SlotRunner(Runner[SlotRun]):
+    """One run of a slot. It ends with all of the slot's processes, unless the slot moves on."""
+
+    KIND = Kind.SLOT
+
+    def __init__(self, context: Context, run: SlotRun, start: StartProgram) -> None:
+        program = run.program
+        rules = Rules({"ExecStart": (Command("", (program.path, *program.args)),)})
+        super().__init__(context, run, plan.name_of(run.slot), plan.lineage_of(run.slot), rules)
+        self._start = start
+        self._choice = Choice(self.lineage, program.floats)
+        own_run = program.spread is not Spread.FREE
+        self._mark = Mark(self.lineage, self._cluster.node, program.floats, own_run=own_run)
+        self._early_until_s = 0.0
+
+    def adopt(self, pid: int) -> None:
+        """Follow a process that runs already: a user has registered it, or it has moved here."""
+        self._supervisor.mark(pid, self._mark)
+        self.apply_with(self.take_main(self._supervisor.identify(pid)), lifecycle.on_adopted, pid)
+
+    def take_main(self, process: ServiceProcess) -> dict[str, object]:
+        return {"main": process, "started": self.run.started or self._context.clock()}
+
+    def list_operations(self, state: State) -> Iterable[Operation[Any]]:
+        yield from super().list_operations(state)
+        run, number = self.run, self.run.slot.run
+        if run.main.pid:
+            yield Started(number, run.main.pid, run.main.start_time, run.state, run.started)
+        if self.status.phase not in DOWN:
+            return
+        if run.moved:
+            yield Moved(number, *run.moved)
+        else:
+            yield Ended(number, run.exit_status or 0, run.ended, left=run.exit_status is None)
+
+    def list_nodes(self, state: State) -> list[int]:
+        slot = state.keepalive.find_run(self.run.slot.run)
+        return [slot.node] if slot and slot.boot else []
+
+    def is_over(self, state: State) -> bool:
+        """A program that is deregistered runs on unmanaged, but a stop is carried through."""
+        return not self.list_nodes(state) and self.status.phase not in STOPPING
+
+    def _log_change(self, before: Status, now: Status) -> None:
+        if now.phase in DOWN and before.phase not in DOWN and not self.run.moved:
+            status = self.run.exit_status or self._describe(now.code)
+            logger.info("%s has ended with status %d", self.run.program.path, status)
+
+    async def _prepare(self) -> Outcome:
+        program = self.run.program
+        await self._supervisor.clear(
+            self._choice, program.path, timeout_s=program.term_wait_s, keeps_own=False
+        )
+        await self._supervisor.wait_disks()
+        # If all ssids died now, their successors would know that this node holds the slot.
+        await self._cluster.wait_shared()
+        return DONE
+
+    async def _spawn(self) -> ServiceProcess:
+        try:
+            return await self._start(self._supervisor, self.key, self.run.program, self._mark)
+        except (OSError, SsiError, ValueError) as error:
+            logger.error("slot %d: %s: %s", self.run.slot.number, self.run.program.path, error)
+            self.update(exit_status=CANNOT_START)
+            raise
+
+    @property
+    def _local_choice(self) -> Choice:
+        return dataclasses.replace(self._choice, leader=self.run.main.pid)
+
+    async def _kill(self) -> Outcome:
+        if self.run.moved:
+            return DONE
+        program, lineages = self.run.program, self._supervisor.lineages
+        if not await self._stop_commands(program.term_signal, program.term_wait_s, group=True):
+            logger.warning("%s does not end: killed", program.path)
+        here = {self._cluster.node: self._local_choice}
+        choices = lineages.everywhere(self._choice) | here
+        end = functools.partial(lineages.end, what=program.path, timeout_s=program.term_wait_s)
+        # A node that leaves waits for no other node's answer.
+        await self._unless(lambda: self._context.is_leaving, end(choices))
+        if self._context.is_leaving:
+            await end(here)
+        return DONE
+
+    # -- the main process --------------------------------------------------------------------------
+
+    def _describe(self, code: int | None) -> int:
+        """Return the slot's status for the end of the main process."""
+        # Another parent's child ends here too when it moves.
+        return UNKNOWN if code is None or not self.run.main.key else to_shell_status(code)
+
+    async def _watch_main(self) -> None:
+        """Wait for the end of the main process, and follow the daemon that it has left."""
+        supervisor, main, clock = self._supervisor, self.run.main, asyncio.get_running_loop().time
+        self._early_until_s = self._early_until_s or clock() + DAEMONIZES_S
+        # By then a wrapper script has also executed its program.
+        if not await wait_at_most(SETTLES_S, supervisor.wait(main)):
+            self.update(state=SlotState.OK)
+        name = supervisor.read_name(main.pid)
+        code = (await supervisor.wait(main)).code
+        daemonizes = clock() <= self._early_until_s and (
+            self._describe(code) == 0 or self.run.state is SlotState.DAEMONIZE
+        )
+        may_go_on = self.status.wanted and (daemonizes or code == 0)
+        heir = await supervisor.find_main(self._local_choice) if may_go_on else None
+        if heir and self.status.wanted and (daemonizes or supervisor.is_new_copy(heir.pid, name)):
+            if heir.node != self._cluster.node:
+                # No process of this node: the next watch ends at once, and the slot follows.
+                heir, daemonizes = ServiceProcess(heir.pid), False
+            state = SlotState.DAEMONIZE if daemonizes else SlotState.OK
+            self.apply_with({"main": heir, "state": state}, lifecycle.on_main, heir.pid)
+        else:
+            await self._end_or_hand_over(code)
+
+    async def _end_or_hand_over(self, code: int | None) -> None:
+        """Only at its home does a process that moves leave a ghost, which this run can follow."""
+        status, node = self._describe(code), None
+        if self._choice.floats and status == UNKNOWN and self.status.wanted:
+            node = await self._supervisor.lineages.locate(self._choice, self.run.main.pid)
+        fields: dict[str, object] = {}
+        if self.status.wanted and node:
+            fields["moved"] = node, self._cluster.state.view.boot_of(node)
+        elif self.status.wanted:
+            fields["exit_status"] = status
+        self.apply_with(fields, lifecycle.on_main_ended, code)
+
+
+class Programs(FrontEnd[SlotRunner]):
+    """The slots that the init node has given to this node."""
+
+    KIND = Kind.SLOT
+
+    def __init__(self, context: Context, start: StartProgram = start_program) -> None:
+        super().__init__(context)
+        self._start = start
+
+    def list_orders(self, state: State) -> Mapping[str, Order]:
+        phases = {name: runner.status.phase for name, runner in self.runners.items()}
+        return plan.list_orders(state, self._context.cluster.node, phases)
+
+    def create(self, name: str, state: State) -> SlotRunner:
+        slot = plan.list_given(state, self._context.cluster.node)[name]
+        run = SlotRun(slot, state.keepalive.program_of(slot))
+        runner = SlotRunner(self._context, run, self._start)
+        if slot.pid:
+            runner.adopt(slot.pid)
+        return runner
+
+    def resume(self, saved: wire.Message) -> SlotRunner:
+        return SlotRunner(self._context, wire.load(SlotRun, saved), self._start)

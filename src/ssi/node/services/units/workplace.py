@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A unit's work in the userland: its files, account, directories, commands and journal."""
+
+from __future__ import annotations
+
+from ssi.common.tools import OWN_PATH
+from ssi.node.base.scripts import read_script
+from ssi.node.services.engine.lifecycle import SKIPPED
+from ssi.node.services.engine.runner import DONE, Outcome
+from ssi.node.services.units import execution, forwarding, journal, sockets
+from ssi.node.services.units.catalog import Catalog
+from ssi.node.services.units.commands import Commands
+from ssi.node.services.units.conditions import find_unmet
+from ssi.node.services.units.standing import UnitRun
+from ssi.node.services.units.unit import Unit
+from ssi.node.userland.inside import in_userland
+from ssi.node.userland.launcher import Program
+
+
+class Workplace(Commands):
+    """The userland, for one unit. The methods raise OSError, SsiError."""
+
+    async def load(self, name: str) -> tuple[Unit, list[str]]:
+        """Return a unit as its files have it now, and the names of its socket units."""
+
+        def load() -> tuple[Unit, list[str]]:
+            catalog = Catalog()
+            unit = catalog.load(name)
+            return unit, catalog.list_sockets(unit)
+
+        return await in_userland(load)
+
+    async def prepare(self, run: UnitRun, key: str) -> Outcome:
+        """Check the conditions, and make the account and the directories."""
+        unit = run.unit
+        for kind, result in ("Condition", SKIPPED), ("Assert", "assert"):
+            if any(one.startswith(f"Unit.{kind}") for one in unit.settings) and (
+                unmet := await in_userland(lambda kind=kind: find_unmet(unit, kind))  # type: ignore[misc]
+            ):
+                return result, unmet
+        if unit.flag("DynamicUser"):
+            user = execution.name_user(unit)
+            argv = ["sh", "-c", read_script("add-account.sh"), "sh", user, unit.one("Group", user)]
+            await self.run_helper(key, unit, Program(argv, {"PATH": OWN_PATH}))
+        if unit.kind in {"service", "socket"}:
+            await in_userland(lambda: execution.make_directories(unit), own_run=run.own_run)
+        if unit.name == forwarding.SOCKET:
+            await in_userland(forwarding.give_up_link)
+        return DONE
+
+    async def clean(self, run: UnitRun) -> None:
+        """Remove the directories and the sockets' files of a unit that has ended."""
+
+        def remove() -> None:
+            execution.remove_directories(run.unit, restarts=run.status.wanted)
+            sockets.remove_files(run.unit)
+
+        await in_userland(remove, own_run=run.own_run)
+
+    async def write_journal(self, name: str, lines: list[tuple[str, bool]]) -> None:
+        """Log ssid's lines about a unit; each says whether it is an error."""
+        await in_userland(lambda: journal.write(name, lines))
