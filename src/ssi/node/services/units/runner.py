@@ -12,6 +12,7 @@ import signal
 from collections.abc import Callable
 
 from ssi.common.errors import SsiError
+from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import ServiceProcess
 from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, SKIPPED, UP, Phase
@@ -111,9 +112,17 @@ class UnitRunner(UnitStanding):
         if need := plan.find_failed_need(cluster.state, name, cluster.node):
             return "dependency", f"{need}, which the unit needs, has failed"
         if self.run.unit.kind == "service" and plan.runs_once(cluster.state, name):
-            await self._supervisor.clear(self.choice, name, timeout_s=STRAYS_S)
+            await self._end_strays()
         await self._supervisor.wait_disks()
         return DONE
+
+    async def _end_strays(self) -> None:
+        """A mark names no boot: a living node's process may be from before that node's crash."""
+        leaves_processes = self.run.unit.kill_mode in {"process", "none"}
+        choice = self.choice if leaves_processes else Choice(self.lineage, self.floats)
+        await self._supervisor.clear(
+            choice, self.name, timeout_s=STRAYS_S, keeps_own=leaves_processes
+        )
 
     async def _prepare(self) -> Outcome:
         unit = self.run.unit
