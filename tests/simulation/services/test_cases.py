@@ -1,0 +1,272 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Orderings and options of services, each with several timings."""
+
+from __future__ import annotations
+
+import signal
+
+import pytest
+
+from simulation.services.world import NODES, list_seeds, simulate
+from ssi.node.cluster.state.init import SetLevel
+from ssi.node.cluster.state.keepalive import Clear, Drop, Register
+from ssi.node.cluster.state.program import Program, Spread
+from ssi.node.cluster.state.services import Verb
+from ssi.node.cluster.state.slots import Slot, SlotState
+
+
+def simulated(play):
+    def test():
+        for seed in list_seeds(3):
+            simulate(play, seed)
+
+    return test
+
+
+def kill(world, name):
+    world.processes.end(world.find_one(name), -signal.SIGKILL)
+
+
+# -- entries ---------------------------------------------------------------------------------------
+
+
+@simulated
+async def test_the_next_init_node_repeats_only_unfinished_entries(world):
+    world.write_inittab("sv:3:respawn:serve a", "on:3:once:serve b", "wt:3:wait:job c")
+    await world.settle()
+    await world.crash(1)
+    await world.settle()
+    assert [world.list_starts(name) for name in "abc"] == [[1, 2], [1, 2], [1]]
+    world.boot(1)
+    kill(world, "a")
+    await world.settle()
+    assert world.list_starts("a") == [1, 2, 2], "init stays where it is"
+
+
+@simulated
+async def test_entries_say_where_they_run(world):
+    def where():
+        return world.list_nodes("all"), world.list_nodes("two")
+
+    world.write_inittab("al:3:respawn@all:local all", "tw:3:respawn@2:serve two")
+    await world.settle()
+    assert where() == ([1, 2, 3], [2])
+    await world.crash(2)
+    await world.settle()
+    assert where() == ([1, 3], [])
+    world.boot(2)
+    await world.settle()
+    assert where() == ([1, 2, 3], [2])
+
+
+@simulated
+async def test_an_entry_for_all_nodes_costs_no_operation(world):
+    world.write_inittab("al:3:respawn@all:local all")
+    before = world.state
+    await world.settle()
+    assert world.list_nodes("all") == [1, 2, 3]
+    assert world.state is before
+
+
+@simulated
+async def test_what_is_waited_for_comes_first(world):
+    world.write_inittab("fi:3:wait:serve gate", "sv:3:respawn@all:local a")
+    await world.settle()
+    assert world.list_starts("a") == []
+    kill(world, "gate")
+    await world.settle()
+    assert world.list_nodes("a") == [1, 2, 3]
+
+
+@simulated
+async def test_a_runlevels_entries_end_before_the_next_ones_start(world):
+    world.write_inittab(
+        "a:3:respawn:stubborn port", "b:4:respawn:serve port", "c:34:respawn:serve both"
+    )
+    await world.settle()
+    world.apply(SetLevel("4"))
+    await world.settle()
+    assert (world.find_one("port").program, world.list_starts("both")) == ("serve", [1])
+
+
+def test_an_entry_that_ends_at_once_rests(caplog):
+    async def play(world):
+        world.write_inittab("ba:3:respawn:fail bad")
+        await world.settle(290)
+        assert len(world.list_starts("bad")) == 10
+        assert caplog.text.count("entry ba ends as soon as it begins") == 1
+        await world.settle()
+        assert len(world.list_starts("bad")) == 20
+
+    simulate(play, 0)
+
+
+# -- keepalive -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("victim", [1, 3])
+def test_the_death_of_its_node_is_no_error_of_a_program(victim):
+    async def play(world):
+        world.register("one", favoured=victim)
+        await world.settle()
+        assert world.find_one("one").node == victim
+        await world.crash(victim)
+        await world.settle()
+        assert world.find_one("one").node == world.find_slot("one").node != victim
+        assert world.find_slot("one").errors == 0
+
+    simulate(play, 0)
+
+
+@simulated
+async def test_ssids_die_and_nothing_is_started_twice(world):
+    for node in NODES:
+        world.register(f"on{node}", favoured=node)
+    await world.settle()
+    for node in NODES:
+        await world.restart_ssid(node)
+    await world.settle()
+    assert len(world.processes.starts) == len(world.processes.living) == 3
+    await world.kill_ssid(2)
+    kill(world, "on2")
+    await world.restart_ssid(2)
+    await world.settle()
+    assert (world.find_slot("on2").errors, world.list_nodes("on2")) == (1, [2])
+
+
+@simulated
+async def test_a_child_on_another_node_ends_before_the_next_run(world):
+    world.register("child", "parent", favoured=3)
+    await world.settle()
+    first = world.find_one("child")
+    await world.crash(3)
+    await world.settle()
+    assert world.find_one("child") is not first
+
+
+@simulated
+async def test_a_group_goes_together(world):
+    names = "head", "hand"
+    programs = [
+        Program(name, "serve", (name,), group="body", critical=name == "head", favoured=2)
+        for name in names
+    ]
+    world.apply(Register(programs, [Slot(program=name) for name in names]))
+    await world.settle()
+    kill(world, "head")
+    await world.settle()
+    assert world.list_starts("head") == world.list_starts("hand") == [2, 2]
+    await world.crash(2)
+    await world.settle()
+    assert world.find_one("head").node == world.find_one("hand").node
+
+
+@pytest.mark.parametrize("path", ["fail", "missing"])
+def test_a_program_that_never_runs_is_given_up(path):
+    async def play(world):
+        world.register("no", path, max_errors=3)
+        for runs in 3, 6:
+            await world.settle()
+            slot = world.find_slot("no")
+            assert (slot.state, slot.errors, slot.run) == (SlotState.DOWN, 3, runs)
+            world.apply(Clear(frozenset({slot.number}), kill=False))
+
+    simulate(play, 0)
+
+
+@simulated
+async def test_a_programs_status_rejects_a_node_or_keeps_it_down(world):
+    world.register("one", reject=7, down=128 + signal.SIGKILL)
+    await world.settle()
+    world.processes.end(world.find_one("one"), 7)
+    await world.settle()
+    kill(world, "one")
+    await world.settle()
+    assert (world.list_starts("one"), world.find_slot("one").state) == ([1, 2], SlotState.DOWN)
+
+
+@simulated
+async def test_a_program_for_each_node_runs_on_one_that_comes_later(world):
+    await world.crash(3)
+    world.register("each", "local", spread=Spread.EACH)
+    await world.settle()
+    assert world.list_nodes("each") == [1, 2]
+    world.boot(3)
+    await world.settle()
+    assert world.list_nodes("each") == [1, 2, 3]
+    world.apply(Drop(frozenset({1}), kill=True))
+    await world.settle()
+    assert (world.processes.living, world.state.keepalive.slots) == ([], ())
+
+
+@simulated
+async def test_a_daemon_that_replaces_itself_is_followed(world):
+    world.register("one", "daemon")
+    await world.settle()
+    world.processes.replace(world.find_one("one"))
+    await world.settle()
+    assert world.find_slot("one").pid == world.find_one("one").pid
+    assert world.list_starts("one") == [1]
+
+
+@simulated
+async def test_a_deregistered_program_runs_on_and_keeps_no_node_from_leaving(world):
+    world.register("one")
+    await world.settle()
+    await world.kill_ssid(1)
+    world.apply(Drop(frozenset({1}), kill=False))
+    await world.restart_ssid(1)
+    await world.settle()
+    await world.ssids[1].engine.close()
+    assert world.list_nodes("one") == [1]
+
+
+@simulated
+async def test_a_node_that_leaves_by_itself_waits_for_no_other_node(world):
+    world.register("kept", "stubborn")
+    world.write_inittab("sv:3:respawn:stubborn entry")
+    await world.settle()
+    assert len(world.processes.living) == 2
+    await world.kill_ssid(2)
+    await world.ssids[1].engine.close()
+    assert not world.processes.living
+
+
+# -- units -----------------------------------------------------------------------------------------
+
+
+@simulated
+async def test_a_unit_that_has_moved_comes_back_once(world):
+    world.write_unit("roams", "ExecStart=serve roams")
+    world.order(Verb.START, "roams")
+    await world.settle()
+    for crashed, starts_on in (3, 1), (1, 2):
+        world.processes.move(world.find_one("roams"), 3)
+        await world.crash(crashed)
+        await world.settle()
+        assert world.list_nodes("roams") == [starts_on]
+        world.boot(crashed)
+
+
+@simulated
+async def test_units_start_and_stop_in_order_on_their_nodes(world):
+    world.write_inittab("tp:3:service@3:top", "rc:3:service:base")
+    for name, after in ("base", ()), ("top", ("base.service",)):
+        world.write_unit(name, f"ExecStart=serve {name}", f"ExecStop=job end-{name}")
+        world.order(Verb.START, name, after=after)
+    await world.settle()
+    world.apply(SetLevel("1"))
+    await world.settle()
+    assert world.processes.starts == [("base", 1), ("top", 3), ("end-top", 3), ("end-base", 1)]
+
+
+@simulated
+async def test_a_moved_unit_ends_although_its_dead_node_is_back(world):
+    world.write_unit("roams", "ExecStart=serve roams")
+    world.order(Verb.START, "roams")
+    await world.settle()
+    world.processes.move(world.find_one("roams"), 3)
+    await world.crash(1)
+    world.boot(1)
+    await world.settle()
+    assert world.list_nodes("roams") == [2]

@@ -1,0 +1,189 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Three nodes in simulated time: the order of operations, the faults, and users' commands."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import random
+import selectors
+import tempfile
+from pathlib import Path
+
+from simulation.services.processes import Processes
+from simulation.services.ssid import Ssid
+from ssi.common.changes import Changes
+from ssi.node.cluster.state.init import SetEntries
+from ssi.node.cluster.state.inittab import parse_inittab
+from ssi.node.cluster.state.keepalive import Keepalive, Load, Register
+from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.services import Give, Links, are_held
+from ssi.node.cluster.state.slots import Slot
+from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.view import Coming, NodeState, SetState
+from support.operations import transmit
+from support.units import make_unit
+
+NODES = 1, 2, 3
+
+
+class Clock(selectors.SelectSelector):
+    """Jumps to the loop's next timer."""
+
+    now_s = 1.0
+
+    def select(self, timeout=None):
+        assert timeout is not None, "the tasks wait for ever"
+        self.now_s += timeout + 1e-8
+        return []
+
+    def make_loop(self):
+        loop = asyncio.SelectorEventLoop(self)
+        loop.time = lambda: self.now_s
+        return loop
+
+
+class World:
+    def __init__(self, seed, directory):
+        self.random, self.directory = random.Random(seed), directory
+        self.states, self.changes = [State()], Changes()
+        self.failures, self.ssids, self.units = [], {}, {}
+        self.unreadable = set()
+        """The units whose files cannot be read the next time."""
+        self.processes = Processes(self.delay, self.failures)
+        self._boots, self._tasks = itertools.count(1), []
+
+    @property
+    def state(self):
+        return self.states[-1]
+
+    def apply(self, *operations):
+        for operation in operations:
+            self.states.append(self.state.apply(transmit(operation)))
+        self.changes.notify()
+
+    def delay(self):
+        """Return the seconds that some step takes: mostly few."""
+        return self.random.random() * self.random.choice([0.001, 0.01, 0.01, 0.1, 1])
+
+    async def pause(self):
+        await asyncio.sleep(self.delay())
+
+    async def settle(self, seconds=100):
+        await asyncio.sleep(seconds)
+        assert not self.failures, self.failures[0]
+
+    def spawn(self, work):
+        def note(task):
+            if not task.cancelled() and task.exception():
+                self.failures.append(repr(task.exception()))
+
+        self._tasks.append(task := asyncio.create_task(work))
+        task.add_done_callback(note)
+        return task
+
+    async def reach(self, node):
+        """Wait until a node answers, or is dead."""
+        await self.pause()
+        await self.changes.wait_for(lambda: node not in self.ssids or self.ssids[node].member.index)
+
+    # -- nodes -------------------------------------------------------------------------------------
+
+    def set_state(self, node, state):
+        self.apply(SetState(node, self.state.view.boot_of(node), state, 1.0, "test"))
+
+    def boot(self, node):
+        boot = f"boot{next(self._boots)}"
+        self.apply(Coming(node, boot, 1.0))
+        self.set_state(node, NodeState.UP)
+        self.ssids[node] = Ssid(self, node, boot, {})
+
+    async def kill_ssid(self, node):
+        ssid = self.ssids[node]
+        ssid.task.cancel()
+        ssid.member.index = 0
+        await asyncio.wait([ssid.task])
+
+    async def restart_ssid(self, node):
+        await self.kill_ssid(node)
+        await self.pause()
+        ssid = self.ssids[node]
+        self.ssids[node] = Ssid(self, node, ssid.member.boot, ssid.jobs)
+
+    async def crash(self, node):
+        await self.kill_ssid(node)
+        self.processes.crash(node)
+        await self.pause()
+        del self.ssids[node]
+        self.set_state(node, NodeState.KCLEANUP)
+
+    async def leave(self, node):
+        """The node's services end, and then the node."""
+        self.set_state(node, NodeState.SHUTDOWN)
+        await self.changes.wait_for(
+            lambda: not are_held(self.state.services, self.state.view, node)
+        )
+        self.set_state(node, NodeState.GOINGDOWN)
+        await self.ssids[node].engine.close()
+        await self.crash(node)
+
+    # -- users -------------------------------------------------------------------------------------
+
+    def write_inittab(self, *lines):
+        inittab = parse_inittab("\n".join(lines))
+        assert not inittab.faults
+        self.apply(SetEntries(inittab.entries, "3"))
+
+    def write_unit(self, name, *lines):
+        self.units[f"{name}.service"] = make_unit(*lines, name=f"{name}.service")
+
+    def order(self, verb, name, **links):
+        unit = f"{name}.service"
+        self.apply(Give({unit: verb}, {unit: Links(**links)}, self.state.init.level))
+
+    def register(self, name, path="serve", **options):
+        self.apply(Register([Program(name, path, (name,), **options)], [Slot(program=name)]))
+
+    def find_slot(self, name):
+        [slot] = (one for one in self.state.keepalive.slots if one.program == name)
+        return slot
+
+    def find_one(self, name):
+        found = self.processes.find(name)
+        assert len(found) == 1, f"{name} does not run once: {found}"
+        return found[0]
+
+    def list_nodes(self, name):
+        return sorted(one.node for one in self.processes.find(name))
+
+    def list_starts(self, name):
+        return [node for started, node in self.processes.starts if started == name]
+
+
+def simulate(play, seed):
+    """Run `play` with a world whose nodes are up, and have no services."""
+
+    async def run(directory):
+        world = World(seed, directory)
+        for node in NODES:
+            world.boot(node)
+        world.write_inittab()
+        world.apply(Load(Keepalive()))
+        await play(world)
+        assert not world.failures, world.failures[0]
+
+    with (
+        tempfile.TemporaryDirectory(dir="/dev/shm") as directory,
+        asyncio.Runner(loop_factory=Clock().make_loop) as runner,
+    ):
+        try:
+            runner.run(run(Path(directory)))
+        except AssertionError as error:
+            error.add_note(f"SERVICES_SEED={seed} SERVICES_RUNS=1 repeats this run")
+            raise
+
+
+def list_seeds(runs):
+    first = int(os.environ.get("SERVICES_SEED", "0"))
+    return range(first, first + int(os.environ.get("SERVICES_RUNS", runs)))
