@@ -67,6 +67,7 @@ class Processes:
             self._failures.append(f"{name} runs twice: on node {node}, and as {rivals}")
         process = Process(first_pid(node) + next(self._numbers), program, name, mark, node, node)
         self.all[process.pid] = process
+        self.changes.notify()
         later = asyncio.get_running_loop().call_later
         if program == "job":
             later(self._delay(), self.end, process, 0)

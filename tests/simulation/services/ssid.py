@@ -78,6 +78,7 @@ class Launcher:
         self.kept = {}
         self._world, self._node, self._jobs = world, node, jobs
         self.keys = set(jobs)
+        self.is_closed = False
 
     async def wait_connected(self):
         pass
@@ -92,6 +93,8 @@ class Launcher:
 
     async def start(self, key, program, _fds):
         world = self._world
+        if self.is_closed:
+            raise asyncio.CancelledError
         if key not in self._jobs:
             [mark] = program.limits or [None]
             self._jobs[key] = world.processes.create(self._node, *program.argv, mark)

@@ -101,6 +101,18 @@ def test_an_entry_that_ends_at_once_rests(caplog):
     simulate(play, 0)
 
 
+def test_a_stop_finds_a_command_whose_start_the_launcher_has_not_answered():
+    async def play(world):
+        world.write_inittab("sv:3:respawn:serve a")
+        await world.processes.changes.wait_for(lambda: world.processes.living)
+        world.write_inittab()
+        await world.settle()
+        assert not world.processes.living
+
+    for seed in list_seeds(10):
+        simulate(play, seed)
+
+
 # -- keepalive -------------------------------------------------------------------------------------
 
 

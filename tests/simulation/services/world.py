@@ -102,6 +102,7 @@ class World:
     async def kill_ssid(self, node):
         ssid = self.ssids[node]
         ssid.task.cancel()
+        ssid.context.supervisor.launcher.is_closed = True
         ssid.member.index = 0
         await asyncio.wait([ssid.task])
 
