@@ -282,3 +282,16 @@ async def test_a_moved_unit_ends_although_its_dead_node_is_back(world):
     world.boot(1)
     await world.settle()
     assert world.list_nodes("roams") == [2]
+
+
+@simulated
+async def test_a_unit_that_fails_before_its_turn_waits_again(world):
+    world.write_unit("slow", "ExecStart=stubborn slow", "Restart=always", "TimeoutStopSec=20")
+    world.order(Verb.START, "slow")
+    await world.settle()
+    world.write_inittab("rc:3:service@2:*")
+    await world.settle()
+    world.unreadable.add("slow.service")
+    world.write_inittab("rc:3:service@1:*")
+    await world.settle()
+    assert world.list_starts("slow") == [1, 2, 1]

@@ -108,6 +108,8 @@ class Status(Record):
     pending: bool = False
     again: bool = False
     """Whether a start follows the stop that is under way."""
+    lacks_turn: bool = False
+    """Whether the last wait has failed, so that a restart must wait again."""
     ok: bool = True
     """Whether the last start or reload has succeeded."""
     result: str = SUCCESS
@@ -232,6 +234,7 @@ def _begin(rules: Rules, status: Status, now: float) -> Status:
         return replace(status, phase=Phase.FAILED, pending=False, ok=False)
     return replace(
         status,
+        phase=Phase.WAITING if status.lacks_turn else Phase.PREPARE,
         starts=(*starts, now)[-100:],
         result=SUCCESS,
         reason="",
@@ -327,6 +330,8 @@ def on_done(
 ) -> Status:
     """The phase's action is over, with one of systemd's results."""
     phase = status.phase
+    if phase is Phase.WAITING:
+        status = replace(status, lacks_turn=result != SUCCESS)
     if result == SUCCESS:
         if phase in COMMANDS:
             return _enter(rules, replace(status, control=0), phase, now, status.index + 1)
