@@ -113,6 +113,16 @@ def test_a_stop_finds_a_command_whose_start_the_launcher_has_not_answered():
         simulate(play, seed)
 
 
+@simulated
+async def test_an_entry_counts_as_run_although_its_nodes_were_edited_meanwhile(world):
+    for where in "init", "1":
+        world.write_inittab(f"fi:3:wait@{where}:serve gate", "sv:3:respawn:serve a")
+        await world.settle()
+    kill(world, "gate")
+    await world.settle()
+    assert world.processes.starts == [("gate", 1), ("a", 1)]
+
+
 # -- keepalive -------------------------------------------------------------------------------------
 
 

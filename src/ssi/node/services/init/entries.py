@@ -61,7 +61,9 @@ class EntryRunner(Runner[EntryRun]):
     def list_operations(self, state: State) -> Iterable[Operation[Any]]:
         yield from super().list_operations(state)
         if self.status.phase in DOWN and self.status.wanted:
-            yield Ran(self.run.task.mark)
+            # An edit of the line's nodes changes the mark, and not the key.
+            tasks = plan.list_tasks(state, self._cluster.node)
+            yield from (Ran(task.mark) for task in tasks if task.key == self.run.task.key)
 
     def list_nodes(self, state: State) -> list[int]:
         return plan.list_nodes(state, self.name)
