@@ -30,6 +30,7 @@ class Member:
         self.node, self.boot = node, boot
         self.known, self.state, self.index = None, State(), 0
         self.changes, self.on_change = Changes(), []
+        self.sending = asyncio.Lock()
         self._world, self._unsent = world, asyncio.Queue()
 
     def propose(self, operation):
@@ -39,7 +40,8 @@ class Member:
         while True:
             operation = await self._unsent.get()
             await self._world.pause()
-            self._world.apply(operation)
+            async with self.sending:
+                self._world.apply(operation)
 
     async def receive(self):
         world = self._world

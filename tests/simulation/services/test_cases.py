@@ -123,6 +123,19 @@ async def test_an_entry_counts_as_run_although_its_nodes_were_edited_meanwhile(w
     assert world.processes.starts == [("gate", 1), ("a", 1)]
 
 
+@simulated
+async def test_a_report_whose_release_is_under_way_gives_no_turn(world):
+    world.write_inittab("sv:3:respawn:serve a")
+    await world.settle()
+    async with world.ssids[1].member.sending:
+        for level in "23":
+            world.apply(SetLevel(level))
+            await world.settle()
+        assert world.list_nodes("a") == []
+    await world.settle()
+    assert world.list_nodes("a") == [1]
+
+
 # -- keepalive -------------------------------------------------------------------------------------
 
 

@@ -101,6 +101,8 @@ class Report(Record):
     """Whether that start is still under way."""
     ok: bool = True
     kind: Kind = Kind.UNIT
+    taken: float = 0.0
+    """When the node took the service: an earlier report, whose release is under way, differs."""
 
     @property
     def holds(self) -> bool:

@@ -71,7 +71,14 @@ class Runner(Standing[R], abc.ABC):
         if self.status.phase in DOWN:
             return None
         cluster = self._cluster
-        return Report(self.name, cluster.node, cluster.boot, Active.ACTIVE, kind=self.KIND)
+        return Report(
+            self.name,
+            cluster.node,
+            cluster.boot,
+            Active.ACTIVE,
+            kind=self.KIND,
+            taken=self.run.taken,
+        )
 
     def list_operations(self, _state: State, /) -> Iterable[Operation[Any]]:
         """Yield what the replicated state must learn of the run; a repetition does no harm."""

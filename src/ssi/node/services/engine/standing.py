@@ -46,6 +46,8 @@ class Run(Record):
     invocation: str = ""
     since: float = 0.0
     """When the service's ActiveState changed last."""
+    taken: float = 0.0
+    """When the service ceased to be down."""
     began: float = 0.0
     ended: float = 0.0
 
@@ -108,6 +110,8 @@ class Standing(Generic[R]):
             fields["since"] = unix_s
         if now.starts[-1:] != before.starts[-1:] and now.starts:
             fields |= {"invocation": secrets.token_hex(16), "began": unix_s}
+        if before.phase in DOWN and now.phase not in DOWN:
+            fields["taken"] = unix_s
         if now.phase in DOWN and before.phase not in DOWN:
             fields["ended"] = unix_s
         self.update(**fields)

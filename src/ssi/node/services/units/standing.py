@@ -62,7 +62,15 @@ class UnitStanding(Runner[UnitRun]):
             return None
         now, node = self.status, self._cluster
         return Report(
-            self.name, node.node, node.boot, now.state, now.serial, now.wanted, now.pending, now.ok
+            self.name,
+            node.node,
+            node.boot,
+            now.state,
+            now.serial,
+            now.wanted,
+            now.pending,
+            now.ok,
+            taken=self.run.taken,
         )
 
     def list_operations(self, state: State) -> Iterable[Reported]:
