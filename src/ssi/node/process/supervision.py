@@ -101,7 +101,7 @@ class SignalMain(Request[None], kind="main-signal"):
 def _find_main(pids: Collection[int], skipped: Collection[int], wanted: int) -> int:
     lineage = {}
     for pid in pids:
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             if not is_ending(pid):
                 lineage[pid] = read_stat(pid)
     found = (
@@ -114,12 +114,12 @@ def _find_main(pids: Collection[int], skipped: Collection[int], wanted: int) -> 
 
 def _read_exit(process: ServiceProcess, pidfd: int) -> int | None:
     """Return the wait status of another parent's child, which has just ended."""
-    with contextlib.suppress(OSError, IndexError):
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError, IndexError):
         fields = read_stat(process.pid)
         # The kernel reaps an orphan itself. The pidfd wakes ssid before it has the status.
         if fields[STATE] in "ZX" and int(fields[START]) == process.start_time:
             return int(fields[EXIT_CODE])
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(OSError):  # ESRCH; ENOTTY or EINVAL from an older kernel
         known, status = _INFO.unpack(
             fcntl.ioctl(pidfd, _PIDFD_GET_INFO, _INFO.pack(_PIDFD_INFO_EXIT, 0))
         )
@@ -232,6 +232,7 @@ class ServiceSupervisor:
             if self.launcher.job_of(process.key):
                 return os.waitstatus_to_exitcode(status)
         # The process is not the launcher's child, or the launcher was killed.
+        # ESRCH or ENOENT if it is gone; EINVAL if only its group or session has the number.
         with contextlib.suppress(OSError), closing_fd(os.pidfd_open(process.pid)) as pidfd:
             if start_of(process.pid) == process.start_time:
                 await wait_readable(pidfd)

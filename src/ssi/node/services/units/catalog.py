@@ -221,7 +221,7 @@ class Catalog:
     @functools.cached_property
     def _facts(self) -> dict[str, str]:
         host, facts = os.uname(), {}
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError):  # any error: only %m needs the file
             facts["m"] = read_text(self._root / "etc/machine-id").strip()
         return {"H": host.nodename, "l": host.nodename, "v": host.release, **facts}
 

@@ -155,13 +155,14 @@ def remove_directories(unit: Unit, *, restarts: bool) -> None:
     for path in paths:
         shutil.rmtree(path, ignore_errors=True)
     if unit.one("PIDFile"):
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError):  # any error: the service may have put anything there
             Path("/run", unit.one("PIDFile")).unlink()
     (IN_USE / unit.name).unlink(missing_ok=True)
 
 
 def read_pid_file(unit: Unit) -> int:
     """Return the number in PIDFile=, which the service's user may have written; 0 for none."""
+    # Any error: the path may be missing, a directory, a loop of links or a device.
     with contextlib.suppress(OSError, ValueError, IndexError):
         fd = os.open(Path("/run", unit.one("PIDFile")), os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
         with os.fdopen(fd, "rb", buffering=0) as file:

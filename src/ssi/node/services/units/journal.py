@@ -58,6 +58,7 @@ def parse_level(name: str) -> int:
 
 def write(name: str, lines: Collection[tuple[str, bool]]) -> None:
     """Add lines about a unit, of which some are errors, to this node's syslog if there is one."""
+    # Any error: the syslog may be missing, dead, full, or a socket of another type.
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as line, contextlib.suppress(OSError):
         for text, is_error in lines:
             data = f"<{27 if is_error else 30}>{OWN}: {name}: {text}".encode(errors="replace")
@@ -110,6 +111,7 @@ def read_lines(seen: dict[int, int], words: Collection[str] = ("",)) -> Iterator
     present = set()
     # A rotated file keeps its inode, and sorts after the present file.
     for path in sorted(Path("/cluster").glob("node*/var/log/cluster/syslog*"), reverse=True):
+        # Any error: the file may be rotated away, and its node may die.
         with contextlib.suppress(OSError), path.open("rb") as file:
             status = os.fstat(file.fileno())
             present.add(status.st_ino)

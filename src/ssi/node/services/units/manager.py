@@ -75,7 +75,7 @@ class ListProcesses(Request[Sequence[tuple[int, str]]], kind="unit-processes"):
 def _read_commands(pids: Sequence[int]) -> list[tuple[int, str]]:
     found = []
     for pid in pids[:MOST_SHOWN]:
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             words = Path(f"/proc/{pid}/cmdline").read_bytes()[:200]
             found.append((pid, words.replace(b"\0", b" ").decode(errors="replace").strip()))
     return found
@@ -233,8 +233,10 @@ class Manager(FrontEnd[UnitRunner]):
             elif request.action == "reset-failed":
                 runner.apply(lifecycle.on_reset)
             elif request.action == "reread" and runner.status.phase not in DOWN:
-                with contextlib.suppress(OSError):
+                try:
                     await runner.reread()
+                except OSError as error:
+                    logger.warning("%s keeps its former settings: %s", runner.name, error)
             elif request.action == "kill-main":
                 await self._supervisor.signal(runner.run.main, request.number)
             elif request.action == "kill":

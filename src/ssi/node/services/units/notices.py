@@ -50,7 +50,7 @@ class SendNotices(Request[None], kind="unit-notices"):
 
 
 def _read_mark(pid: int) -> Mark | None:
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(ProcessLookupError, PermissionError):
         return read_inherited(pid) if pid else None
     return None
 
