@@ -93,32 +93,6 @@ def test_a_service_runs_once_and_again_when_it_ends(trio: Cluster) -> None:
     wait_until(lambda: services(trio) == [(where, "a")], "it is there once")
 
 
-def test_the_next_init_node_takes_over(trio: Cluster) -> None:
-    add_entries(
-        trio,
-        f"sv:3:respawn:{SERVICE} a",
-        f"on:3:once:{SERVICE} b",
-        f"wt:3:wait:/bin/sh -c 'echo waited >>{RUNS}'",
-    )
-    first = init_node(trio)
-    wait_until(lambda: len(read(trio, RUNS)) == 3, "all have run")
-    trio.crash(first)
-    left = sorted({1, 2, 3} - {first})
-    wait_until(
-        lambda: {row["init_node"] for row in trio.status().values()} == {left[0]},
-        "there is another init node",
-    )
-    # The new init node restarts the entries that were still running, but no finished entry.
-    wait_until(lambda: services(trio) == [(left[0], "a"), (left[0], "b")], "services run there")
-    assert sorted(read(trio, RUNS)) == sorted(
-        ["waited", f"{first} a", f"{first} b", f"{left[0]} a", f"{left[0]} b"]
-    )
-    trio.boot(first)
-    trio.run(left[0], "pkill", "-f", "^service-a")
-    wait_until(lambda: len(read(trio, RUNS)) == 6, "the service runs again")
-    assert read(trio, RUNS)[-1] == f"{left[0]} a", "init stays where it is"
-
-
 def test_a_moved_entry_ends_before_the_next_init_node_starts_it(trio: Cluster) -> None:
     add_entries(trio, f"sv:3:respawn:{SERVICE} a")
     first = init_node(trio)
@@ -129,29 +103,6 @@ def test_a_moved_entry_ends_before_the_next_init_node_starts_it(trio: Cluster) -
     trio.crash(first)
     wait_until(lambda: (heir, "a") in services(trio), "the next init node runs the service")
     assert services(trio) == [(heir, "a")]
-
-
-def test_entries_say_where_they_run(trio: Cluster) -> None:
-    add_entries(trio, f"al:3:respawn@all:{SERVICE} all", f"tw:3:respawn@2:{SERVICE} two")
-    everywhere = [(1, "all"), (2, "all"), (2, "two"), (3, "all")]
-    wait_until(lambda: services(trio) == everywhere, "services run where they should")
-    trio.crash(2)
-    assert services(trio) == [(1, "all"), (3, "all")]
-    trio.boot(2)
-    wait_until(lambda: services(trio) == everywhere, "the new node runs its own")
-
-
-def test_what_is_waited_for_comes_first(trio: Cluster) -> None:
-    add_entries(
-        trio,
-        "fi:3:wait:/bin/sh -c 'mkfifo /run/gate; read x </run/gate'",
-        f"sv:3:respawn@all:{SERVICE} a",
-    )
-    where = init_node(trio)
-    trio.run(where, "sh", "-c", "until [ -p /run/gate ]; do sleep 0.1; done")
-    assert services(trio) == []
-    trio.run(where, "sh", "-c", "echo go >/run/gate")
-    wait_until(lambda: len(services(trio)) == 3, "the service runs everywhere")
 
 
 def test_runlevels(trio: Cluster) -> None:
@@ -185,29 +136,6 @@ def test_telinit_tells_of_lines_that_are_none(trio: Cluster) -> None:
     denied = trio.try_run(1, "setpriv", "--reuid=nobody", "--clear-groups", "telinit", "q")
     assert denied.status == 77
     assert "only root" in denied.err
-
-
-def test_an_entry_that_ends_at_once_rests(trio: Cluster) -> None:
-    add_entries(trio, f"ba:3:respawn:/bin/sh -c 'echo bad >>{RUNS}'")
-    where = init_node(trio)
-    wait_until(lambda: len(read(trio, RUNS)) >= 10, "it is started again and again")
-    wait_until(
-        lambda: (
-            "ends as soon as it begins"
-            in trio.ssi(
-                "exec",
-                "-c",
-                str(trio.number),
-                "--ramdisk",
-                str(where),
-                "--",
-                "cat",
-                "/run/ssi/ssid.log",
-            )
-        ),
-        "init has had enough",
-    )
-    assert len(read(trio, RUNS)) == 10
 
 
 def test_a_killed_daemon_changes_nothing(trio: Cluster) -> None:

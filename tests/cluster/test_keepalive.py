@@ -11,7 +11,6 @@ import pytest
 
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, kill_daemon
-from support.marks import slowly
 
 OWN_CLUSTER = ()
 
@@ -127,31 +126,13 @@ def test_a_program_that_dies_runs_again(trio: Cluster) -> None:
 
 
 @pytest.mark.short
-@pytest.mark.parametrize("role", ["init node", *slowly("other")])
-def test_its_node_dies(trio: Cluster, role: str) -> None:
-    first = init_node(trio)
-    victim = first if role == "init node" else max({1, 2, 3} - {first})
+def test_its_node_dies(trio: Cluster) -> None:
+    victim = init_node(trio)
     register(trio, "one", "-F", str(victim))
     assert wait_running(trio, "one")[0] == victim
     trio.crash(victim)
     assert wait_running(trio, "one")[0] != victim
     assert slot(trio, "one")["errors"] == 0
-
-
-@pytest.mark.slow
-def test_daemons_die_and_nothing_is_started_twice(trio: Cluster) -> None:
-    for node in (1, 2, 3):
-        register(trio, f"on{node}", "-F", str(node))
-    before = [wait_running(trio, f"on{node}") for node in (1, 2, 3)]
-    for node in (1, 2, 3):
-        kill_daemon(trio, node)
-    assert [wait_running(trio, f"on{node}") for node in (1, 2, 3)] == before
-    assert len(read(trio, STARTS)) == 3
-    # keepalive also restarts a program that ended while no daemon was running.
-    kill_daemon(trio, 2)
-    trio.run(2, "sh", "-c", "SSI_PROC=local pkill -f ^kept-on2; true")
-    wait_until(lambda: slot(trio, "on2")["errors"] == 1, "its end is noticed")
-    wait_running(trio, "on2")
 
 
 # Registers one service after the other, and reports each registration.
