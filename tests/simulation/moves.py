@@ -25,7 +25,7 @@ from ssi.node.migration.move.protocol import Course, TargetStep
 from ssi.node.migration.move.reception import Reception
 from ssi.node.process.lifecycle.body import Phase, on_drop, on_freeze
 from ssi.node.process.lifecycle.ghost import Kind
-from ssi.node.process.lifecycle.table import Entry
+from ssi.node.process.lifecycle.table import Cell, Entry
 from ssi.node.process.standins import Place
 from ssi.node.userland.launcher import Program
 
@@ -120,7 +120,7 @@ class Moves:
         if arrival := node.ready:
             body = bodies.get(arrival.spec.ghost)
             arrival = node.ready = Arrival(arrival.directory, arrival.source, arrival.spec)
-            arrival.body = body if body and body.is_new else None
+            arrival.body = body if body and body.now.is_new else None
             arrival.step = TargetStep.AWAIT_AGAIN
             self._reception.add(arrival)
         elif copy := self._find_restored():
@@ -144,7 +144,7 @@ class Moves:
         elif node.dump:
             node.dump.carry_out(Verdict.CONTINUE)
             node.dump = None
-        for body in bodies:
+        for body in bodies.cells:
             if not (departure and departure.body is body):
                 bodies.apply(body, on_freeze, leaves=False)
         self._ready.set()
@@ -169,7 +169,7 @@ class Moves:
         request = Restore(
             departure.move,
             departure.ghost,
-            body.home if body else HOME,
+            body.now.home if body else HOME,
             process.is_stopped,
             [*process.received, *process.pending],
         )
@@ -235,7 +235,7 @@ class Moves:
 
     async def _start_criu(self, arrival):
         """In half of the moves a child has come before the process, which so has a stand-in."""
-        stand_ins, bodies, child = self._locator.stand_ins, self._bodies, Entry("child")
+        stand_ins, bodies, child = self._locator.stand_ins, self._bodies, Cell(Entry("child"))
         if self._world.random.random() < 0.5:
             await stand_ins.use(child, Place(PID - 1, 0, HOME, [PID, PID - 1]))
             stand_ins.note_start(child)
@@ -275,8 +275,8 @@ class Moves:
             await self._drop(arrival.body)
 
     async def _drop(self, body):
-        if body.pid:
-            if stand_in := self._node.launchers.get(body.pid):
+        if body.now.pid:
+            if stand_in := self._node.launchers.get(body.now.pid):
                 stand_in.end()
             await self._bodies.wait_end(body)
         self._bodies.apply(body, on_drop)

@@ -22,6 +22,7 @@ from ssi.node.process.bodies import Bodies
 from ssi.node.process.descriptors import Descriptor, open_on_root
 from ssi.node.process.device import Device
 from ssi.node.process.lifecycle.body import Body, Phase, on_drop
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.messages import StartBody, StartFailure
 from ssi.node.userland.launcher import LEADS, Program, Unanswered
 from ssi.node.userland.runner import receive_request, releasing
@@ -69,7 +70,9 @@ class Births:
             twins=twins,
         )
 
-    async def _start(self, body: Body, request: StartBody, program: Program) -> StartFailure | None:
+    async def _start(
+        self, body: Cell[Body], request: StartBody, program: Program
+    ) -> StartFailure | None:
         descriptors, parent = request.descriptors, request.parent
         fds: dict[int, int] = {}
         try:
@@ -77,10 +80,10 @@ class Births:
                 above = await self._bodies.place(
                     body, [parent], request.session, program.group, leads=program.session
                 )
-                if above.is_for_visitors and request.named:
+                if above.now.is_for_visitors and request.named:
                     # No user has asked for this node, so the program must not lose its parent.
                     raise OSError(errno.EEXIST, "taken", f"the PID of parent {parent}")
-                if above.is_for_visitors:
+                if above.now.is_for_visitors:
                     program = dataclasses.replace(program, session=True, group=LEADS)
                 await self._open_all(body, descriptors, fds)
                 await self._bodies.run_program(body, program, fds)
@@ -98,11 +101,11 @@ class Births:
         return None
 
     async def _open_all(
-        self, body: Body, descriptors: Sequence[Descriptor], fds: dict[int, int]
+        self, body: Cell[Body], descriptors: Sequence[Descriptor], fds: dict[int, int]
     ) -> None:
         """Put a descriptor of this daemon into `fds` for each number that the body is to have."""
         # Use the body's mounts: CRIU cannot move a process that has a file of other mounts.
-        sees = body.parent
+        sees = body.now.parent
         firsts = [one for one in descriptors if one.same_as < 0]
         openers = [
             functools.partial(open_on_root, one, sees) if one.path else self._use_ghost(body, one)
@@ -118,7 +121,7 @@ class Births:
                 with closing_fd(await asyncio.to_thread(self._use_ghost(body, one))) as locker:
                     flocks.lock_by(fds[one.fd], locker)
 
-    def _use_ghost(self, body: Body, one: Descriptor) -> Callable[[], int]:
+    def _use_ghost(self, body: Cell[Body], one: Descriptor) -> Callable[[], int]:
         """Return a function that opens the remote device for one of the ghost's descriptors."""
         flags = one.flags & (os.O_ACCMODE | os.O_NONBLOCK)
         return functools.partial(

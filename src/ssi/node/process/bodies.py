@@ -34,6 +34,7 @@ from ssi.node.process.lifecycle import body as life
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
 from ssi.node.process.lifecycle.standin import StandIn
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.orders import SI_KERNEL
 from ssi.node.process.signals import deliver
 from ssi.node.process.standins import Place, StandIns
@@ -64,7 +65,7 @@ class Bodies(Driver[Body]):
         super().__init__(Body, "bodies", rpc)
         self._porter = porter
         self._stand_ins = stand_ins
-        self._by_serial = {body.serial: body for body in self}
+        self._by_serial = {body.now.serial: body for body in self.cells}
         self._last = max([time.clock_gettime_ns(time.CLOCK_BOOTTIME) // MILLION, *self._by_serial])
         """The highest serial number: no earlier ssid gave more than one number a millisecond."""
         self._delivered: collections.deque[tuple[str, int]] = collections.deque(maxlen=REMEMBERED)
@@ -90,73 +91,75 @@ class Bodies(Driver[Body]):
         return [body for body in self if body.runs]
 
     @property
-    def arriving(self) -> Sequence[Body]:
+    def arriving(self) -> Sequence[Cell[Body]]:
         """The bodies that are arriving from another node, and do not run yet."""
-        return [body for body in self if body.phase is Phase.ARRIVING]
+        return [body for body in self.cells if body.now.phase is Phase.ARRIVING]
 
     async def take_over(self, cluster: Cluster) -> None:
         """Compare the previous ssid's bodies with the processes; the launcher must be connected."""
-        for body in self:
-            self._stand_ins.hold(body.parent, body)
+        for body in self.cells:
+            self._stand_ins.hold(body.now.parent, body)
         await self._stand_ins.take_over()
         self._is_resumed = True
-        for body in self:
-            client = self._stand_ins.client_of(body.parent)
-            if job := client.job_of(body.job):
-                job = job[0], client.change_of(body.job) if job[1] is None else job[1]
-            exists = 0 < body.start_time == find_start(body.pid)
+        for body in self.cells:
+            client = self._stand_ins.client_of(body.now.parent)
+            if job := client.job_of(body.now.job):
+                job = job[0], client.change_of(body.now.job) if job[1] is None else job[1]
+            exists = 0 < body.now.start_time == find_start(body.now.pid)
             self.apply(body, life.on_restart, job, exists=exists)
         self.follow(cluster)
 
     # -- effects ---------------------------------------------------------------------------------
 
-    def _act(self, record: Body, effect: Effect) -> None:  # noqa: C901 - one case for each effect
-        body, handle = record, self.handle_of(record, 0)
+    def _act(self, cell: Cell[Body], effect: Effect) -> None:  # noqa: C901 - one case for each effect
+        body, handle = cell, self.handle_of(cell, 0)
         match effect:
             case Send():
                 self._tasks.spawn(self._send(body, effect, life.on_answer))
-            case Do.ROUTE if body.home:
-                owner, end = self._porter.owner(body.home), end_of(body.id, 0)
-                self._porter.route(handle, owner, end, RouteFlag.DECIDED if body.foreground else 0)
+            case Do.ROUTE if body.now.home:
+                owner, end = self._porter.owner(body.now.home), end_of(body.now.id, 0)
+                self._porter.route(
+                    handle, owner, end, RouteFlag.DECIDED if body.now.foreground else 0
+                )
             case Do.ROUTE:
                 self._porter.remove_route(handle)
             case Do.REMOVE:
                 self._porter.remove_route(handle)
-                del self._by_serial[body.serial]
+                del self._by_serial[body.now.serial]
             case Do.WATCH:
                 self._tasks.spawn(self._watch(body))
             case Do.AWAIT_CLOSES:
                 asyncio.get_running_loop().call_later(CLOSES_S, self.apply, body, life.on_waited)
             case Do.REPORT_GROUPS:
                 faults.hit("body-ended")
-                usage = self._stand_ins.client_of(body.parent).usage_of(body.job)
+                usage = self._stand_ins.client_of(body.now.parent).usage_of(body.now.job)
                 self._then(
                     self.report_groups(), body, lambda it: life.on_groups_reported(it, usage)
                 )
             case Do.HANG_UP:
                 self._then(self._hang_up(body), body, life.on_hung_up)
             case Do.KILL:
-                kill(body.pid)
+                kill(body.now.pid)
             case Do.RELEASE:
-                self._stand_ins.client_of(body.parent).forget(body.job)
+                self._stand_ins.client_of(body.now.parent).forget(body.now.job)
                 self._stand_ins.leave(body)
 
     def _on_job(self, key: str, status: int) -> None:
-        for body in self if self._is_resumed else ():
-            if body.job == key:
+        for body in self.cells if self._is_resumed else ():
+            if body.now.job == key:
                 self.apply(body, life.on_status, status)
 
-    async def _watch(self, body: Body) -> None:
-        self.apply(body, life.on_status, await exits.wait_status(body.pid))
+    async def _watch(self, body: Cell[Body]) -> None:
+        self.apply(body, life.on_status, await exits.wait_status(body.now.pid))
 
-    async def _hang_up(self, body: Body) -> None:
+    async def _hang_up(self, body: Cell[Body]) -> None:
         if not self._takes_locks:
             self._takes_locks = True
             self._tasks.spawn(self._take_locks())
-        if not body.pid or body.status is not None:
+        if not body.now.pid or body.now.status is not None:
             return
         await self._orphan(body)
-        for pid in self._list_targets(body, from_terminal=True) if body.tty else ():
+        for pid in self._list_targets(body, from_terminal=True) if body.now.tty else ():
             kill(pid, signal.SIGHUP)
             kill(pid, signal.SIGCONT)
 
@@ -165,18 +168,22 @@ class Bodies(Driver[Body]):
         self._takes_locks = False
         await asyncio.to_thread(flocks.take_over)
 
-    async def _orphan(self, body: Body) -> None:
+    async def _orphan(self, body: Cell[Body]) -> None:
         """End the stand-in of a parent that has ended, so that the kernel orphans the body."""
-        if body.parent:
-            await self._stand_ins.end(body.parent)
+        if body.now.parent:
+            await self._stand_ins.end(body.now.parent)
 
     def _watch_below(self, parent: int) -> None:
         """Watch the bodies and remnants whose parent is no stand-in from now on."""
         for body in self._list_below(parent) if self._is_resumed and parent else ():
             self.apply(body, life.on_orphan)
 
-    def _list_below(self, parent: int) -> list[Body]:
-        return [body for body in self if body.parent == parent and body.pid and body.status is None]
+    def _list_below(self, parent: int) -> list[Cell[Body]]:
+        return [
+            body
+            for body in self.cells
+            if body.now.parent == parent and body.now.pid and body.now.status is None
+        ]
 
     # -- new bodies ------------------------------------------------------------------------------
 
@@ -186,77 +193,77 @@ class Bodies(Driver[Body]):
         self._last += 1
         return Body(key, home, self._last, phase, job=PREFIX + key)
 
-    def add(self, record: Body) -> Body:
-        self._by_serial[record.serial] = record
-        return super().add(record)
+    def _enter(self, cell: Cell[Body]) -> None:
+        self._by_serial[cell.now.serial] = cell
+        super()._enter(cell)
 
-    def expect(self, new: Body) -> Body:
+    def expect(self, new: Body) -> Cell[Body]:
         """Enter an arriving body; return its record, which may be that of an earlier stay here."""
         if (body := self.get(new.id)) is None:
             return self.add(new)
         self.apply(body, life.on_return, new)
         return body
 
-    def expect_in_place(self, new: Body, pid: int) -> Body:
+    def expect_in_place(self, new: Body, pid: int) -> Cell[Body]:
         """Enter an arriving body that replaces its remnant or placeholder."""
-        for body in self:
-            if body.phase is Phase.LEFT and body.pid == pid:
+        for body in self.cells:
+            if body.now.phase is Phase.LEFT and body.now.pid == pid:
                 self._reclaim(body, new)
                 return body
         new = dataclasses.replace(new, job="", pid=pid, start_time=start_of(pid))
         return self.expect(new.do(Do.WATCH))
 
-    def _reclaim(self, body: Body, new: Body) -> None:
-        if body.id == new.id or not (body.is_used or body.closing):
+    def _reclaim(self, body: Cell[Body], new: Body) -> None:
+        if body.now.id == new.id or not (body.now.is_used or body.now.closing):
             self.apply(body, life.on_reclaim, new)
             return
-        left = life.split_handles(body)
+        left = life.split_handles(body.now)
         self.apply(body, life.on_new_ghost, new)
-        self._by_serial[body.serial] = body
+        self._by_serial[body.now.serial] = body
         self.add(left)
 
-    def expect_for_stand_in(self, new: Body, one: StandIn) -> Body:
+    def expect_for_stand_in(self, new: Body, one: Cell[StandIn]) -> Cell[Body]:
         """Enter an arriving body that replaces its stand-in and takes the stand-in's children."""
         new = dataclasses.replace(
             new,
-            pid=one.pid,
-            start_time=find_start(one.pid),
-            job=one.job,
-            devices=one.devices,
-            parent=one.parent,
+            pid=one.now.pid,
+            start_time=find_start(one.now.pid),
+            job=one.now.job,
+            devices=one.now.devices,
+            parent=one.now.parent,
         )
-        body = self.expect(new if one.parent else new.do(Do.WATCH))
+        body = self.expect(new if one.now.parent else new.do(Do.WATCH))
         self._stand_ins.replace(one, body)
         return body
 
-    def give_back(self, one: StandIn) -> int:
+    def give_back(self, one: Cell[StandIn]) -> int:
         """Make an unrestored process the stand-in above its children again; return its socket."""
-        children = self._list_below(one.pid)
-        listener = self._stand_ins.take_back(one, {body.job: body.pid for body in children})
+        children = self._list_below(one.now.pid)
+        listener = self._stand_ins.take_back(one, {body.now.job: body.now.pid for body in children})
         for body in children:
-            self._stand_ins.hold(one.pid, body)
+            self._stand_ins.hold(one.now.pid, body)
         return listener
 
-    def link(self, key: str, node: int) -> Body:
+    def link(self, key: str, node: int) -> Cell[Body]:
         """Return the link to the descriptors of a remnant on another node."""
         return self.get(key) or self.add(
             dataclasses.replace(self.make(key, node, Phase.LINK), kept=True)
         )
 
     async def place(
-        self, body: Body, parents: Sequence[int], session: int, group: int, *, leads: bool
-    ) -> StandIn:
+        self, body: Cell[Body], parents: Sequence[int], session: int, group: int, *, leads: bool
+    ) -> Cell[StandIn]:
         """Return the stand-in below which the body is to be born; raises SsiError."""
-        place = Place(parents[0] if leads else session, group, body.devices, parents, leads)
+        place = Place(parents[0] if leads else session, group, body.now.devices, parents, leads)
         above = await self._stand_ins.use(body, place)
-        self.apply(body, life.on_place, above.pid)
+        self.apply(body, life.on_place, above.now.pid)
         return above
 
-    async def run_program(self, body: Body, program: Program, fds: dict[int, int]) -> None:
+    async def run_program(self, body: Cell[Body], program: Program, fds: dict[int, int]) -> None:
         """Start a placed body; `fds` maps its descriptors to ssid's. Raises OSError, SsiError."""
-        if body.parent not in self._stand_ins:
-            raise SsiError(f"stand-in {body.parent} has ended")
-        client = self._stand_ins.client_of(body.parent)
+        if body.now.parent not in self._stand_ins:
+            raise SsiError(f"stand-in {body.now.parent} has ended")
+        client = self._stand_ins.client_of(body.now.parent)
         numbers = sorted(fds)
         opened = [fds[number] for number in numbers]
 
@@ -264,7 +271,7 @@ class Bodies(Driver[Body]):
             attempt = dataclasses.replace(program, pid=pid)
             with any_pid(self._rpc.node, pid):
                 self.apply(
-                    body, life.on_start, await client.start(body.job, attempt, opened, numbers)
+                    body, life.on_start, await client.start(body.now.job, attempt, opened, numbers)
                 )
             self._stand_ins.note_start(body)
 
@@ -276,16 +283,16 @@ class Bodies(Driver[Body]):
             pid = program.pid if program.pid in self._stand_ins else 0
             await start(pid if pid and await self._stand_ins.make_room(pid) else 0)
 
-    def begin(self, body: Body) -> None:
+    def begin(self, body: Cell[Body]) -> None:
         """Mark the body as running, and start reporting its state to the ghost."""
-        self._watch_below(body.pid)
-        self.apply(body, life.on_begin, find_start(body.pid))
+        self._watch_below(body.now.pid)
+        self.apply(body, life.on_begin, find_start(body.now.pid))
 
-    async def find_started(self, pids: Sequence[int]) -> Body | None:
+    async def find_started(self, pids: Sequence[int]) -> Cell[Body] | None:
         """Return the first body among `pids`; a command runs before ssid hears of its start."""
-        starting = [body for body in self if body.phase is Phase.STARTING]
+        starting = [body for body in self.cells if body.now.phase is Phase.STARTING]
         await self.wait_for(
-            lambda: any(map(self.find, pids)) or not any(body.is_new for body in starting)
+            lambda: any(map(self.find, pids)) or not any(body.now.is_new for body in starting)
         )
         return next(filter(None, map(self.find, pids)), None)
 
@@ -295,19 +302,19 @@ class Bodies(Driver[Body]):
             await self.find_started([pid])
         await self.wait_for(lambda: not any(body.is_new and body.pid == pid for body in self))
 
-    async def wait_end(self, body: Body) -> None:
+    async def wait_end(self, body: Cell[Body]) -> None:
         """Wait for the end of a body that has not begun."""
-        await self.wait_for(lambda: body.status is not None)
+        await self.wait_for(lambda: body.now.status is not None)
 
     # -- requests from the ghost's node ----------------------------------------------------------
 
-    async def _find_settled(self, key: str, call: Call) -> Body | None:
+    async def _find_settled(self, key: str, call: Call) -> Cell[Body] | None:
         """Return the caller's body if it runs here, once no move or start is under way."""
         await self.ready.wait()
         if (body := self.get(key)) is None:
             return None
-        await self.wait_for(lambda: body.is_settled)
-        return body if body.runs and body.home == call.node else None
+        await self.wait_for(lambda: body.now.is_settled)
+        return body if body.now.runs and body.now.home == call.node else None
 
     async def _answer_signal(self, request: messages.SignalBody, call: Call) -> bool:
         body, got = await self._find_settled(request.id, call), request.signal
@@ -319,22 +326,22 @@ class Bodies(Driver[Body]):
                     deliver(pid, got.number, got.pid, got.uid, got.value)
         return once in self._delivered
 
-    def _list_targets(self, body: Body, *, from_terminal: bool) -> list[int]:
+    def _list_targets(self, body: Cell[Body], *, from_terminal: bool) -> list[int]:
         """Return the PIDs to which ssid delivers a signal that the ghost received.
 
         A terminal's signal is for a whole group, but the ghost's node knows only the ghosts. The
         group's other members here receive the signal together with one of the bodies.
         """
         if not from_terminal:
-            return [body.pid]
-        if body.foreground:
-            return [pid for pid in list_group(body.foreground) if pid not in self._stand_ins]
+            return [body.now.pid]
+        if body.now.foreground:
+            return [pid for pid in list_group(body.now.foreground) if pid not in self._stand_ins]
         with contextlib.suppress(ProcessLookupError):
-            members = list_group(os.getpgid(body.pid))
-            if body.pid == min(filter(self.find, members), default=0):
+            members = list_group(os.getpgid(body.now.pid))
+            if body.now.pid == min(filter(self.find, members), default=0):
                 others = [p for p in members if not self.find(p) and p not in self._stand_ins]
-                return [body.pid, *others]
-        return [body.pid]
+                return [body.now.pid, *others]
+        return [body.now.pid]
 
     async def _answer_orphan(self, request: messages.OrphanBody, call: Call) -> None:
         if body := await self._find_settled(request.id, call):
@@ -343,36 +350,40 @@ class Bodies(Driver[Body]):
     async def _answer_kill(self, request: messages.KillBody, call: Call) -> None:
         await self.ready.wait()
         self.killed.append(request.id)
-        if (body := self.get(request.id)) and body.home == call.node:
+        if (body := self.get(request.id)) and body.now.home == call.node:
             self.apply(body, life.on_kill)
             await self.report_groups()
 
     async def _answer_list(self, _: messages.ListBodies, call: Call) -> list[messages.HoldGhost]:
         await self.ready.wait()
         ours = []
-        for body in self.all:
-            if origin_of(body.pid) == call.node and (body.held or not body.home):
+        for body in self.cells:
+            if (
+                body.now.runs
+                and origin_of(body.now.pid) == call.node
+                and (body.now.held or not body.now.home)
+            ):
                 with contextlib.suppress(ProcessLookupError):
-                    uid = read_caller(body.pid).uids[0]
-                    ours.append(messages.HoldGhost(body.id, body.pid, uid))
+                    uid = read_caller(body.now.pid).uids[0]
+                    ours.append(messages.HoldGhost(body.now.id, body.now.pid, uid))
                     self.apply(body, life.on_home, call.node)
         return ours
 
     # -- descriptors -----------------------------------------------------------------------------
 
-    def of(self, handle: int) -> tuple[Body, int]:
+    def of(self, handle: int) -> tuple[Cell[Body], int]:
         """Return the body, and the ghost's descriptor, of a handle of the remote device.
 
         Raises OSError when no ghost is left.
         """
         body = self._by_serial.get(handle >> FD_BITS)
-        if body is None or not body.home:
+        if body is None or not body.now.home:
             raise OSError(errno.EIO, "no ghost is left")
         return body, handle & FD_MASK
 
-    def handle_of(self, body: Body, fd: int) -> int:
+    def handle_of(self, body: Cell[Body], fd: int) -> int:
         """Return the handle of a ghost's descriptor."""
-        return body.serial << FD_BITS | fd
+        return body.now.serial << FD_BITS | fd
 
     def count(self, handle: int) -> None:
         """Record that a descriptor of this handle has been opened."""

@@ -19,7 +19,7 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
-from ssi.node.process.lifecycle.table import P, R, Table
+from ssi.node.process.lifecycle.table import Cell, P, R, Table
 
 logger = logging.getLogger(__name__)
 
@@ -33,7 +33,7 @@ class Driver(Table[R]):
         super().__init__(self._save_or_act)
         self._rpc = rpc
         self._directory = DIRECTORY / name
-        self._files: dict[R, str] = {}
+        self._files: dict[Cell[R], str] = {}
         self._tasks = Tasks()
         self.changes = Changes()
         self._directory.mkdir(mode=0o700, exist_ok=True)
@@ -41,13 +41,13 @@ class Driver(Table[R]):
             path.unlink()
         for path in self._directory.iterdir():
             try:
-                record = wire.load(kind, json.loads(read_line(path)))
+                cell = Cell(wire.load(kind, json.loads(read_line(path))))
             except (ValueError, SsiError):
                 logger.exception("the record %s is dropped", path)
                 path.unlink()
                 continue
-            self._files[record] = str(path)
-            self.load(record)
+            self._files[cell] = str(path)
+            self._index(cell)
 
     def follow(self, cluster: Cluster) -> None:
         """Take the present view, and all later views."""
@@ -60,45 +60,49 @@ class Driver(Table[R]):
             see(cluster.known, cluster.known)
 
     def apply(
-        self, record: R, event: Callable[Concatenate[R, P], R], *args: P.args, **kwargs: P.kwargs
+        self,
+        cell: Cell[R],
+        event: Callable[Concatenate[R, P], R],
+        *args: P.args,
+        **kwargs: P.kwargs,
     ) -> None:
-        super().apply(record, event, *args, **kwargs)
+        super().apply(cell, event, *args, **kwargs)
         self.changes.notify()
 
-    def _save_or_act(self, record: R, effect: Effect) -> None:
+    def _save_or_act(self, cell: Cell[R], effect: Effect) -> None:
         if effect is Do.SAVE:
-            path = f"{self._directory}/{record.id}"
-            if (before := self._files.get(record, path)) != path:
+            path = f"{self._directory}/{cell.now.id}"
+            if (before := self._files.get(cell, path)) != path:
                 Path(before).rename(path)  # another record may get the former ID
-            self._files[record] = path
-            write_line(path, wire.encode(record.dump()))
+            self._files[cell] = path
+            write_line(path, wire.encode(cell.now.dump()))
             return
-        if effect is Do.REMOVE and record in self._files:
-            forget_file(self._files.pop(record))
-        self._act(record, effect)
+        if effect is Do.REMOVE and cell in self._files:
+            forget_file(self._files.pop(cell))
+        self._act(cell, effect)
 
-    def _act(self, record: R, effect: Effect) -> None:
+    def _act(self, cell: Cell[R], effect: Effect) -> None:
         """Carry out an effect, or begin to."""
         raise NotImplementedError
 
-    def _then(self, work: Awaitable[object], record: R, event: Callable[[R], R]) -> None:
+    def _then(self, work: Awaitable[object], cell: Cell[R], event: Callable[[R], R]) -> None:
         """Apply `event` when `work` is done."""
 
         async def finish() -> None:
             await work
-            self.apply(record, event)
+            self.apply(cell, event)
 
         self._tasks.spawn(finish())
 
-    async def _send(self, record: R, send: Send, event: Callable[[R, Send, object], R]) -> None:
+    async def _send(self, cell: Cell[R], send: Send, event: Callable[[R, Send, object], R]) -> None:
         answer = None
         if send.node:
             # A signal or an exit status must not be dropped. SIGKILL waits for no earlier request.
             with contextlib.suppress(SsiError):
                 answer = await self._rpc.insist(
-                    send.node, send.request, as_long_as=lambda: not record.is_gone
+                    send.node, send.request, as_long_as=lambda: not cell.now.is_gone
                 )
-        self.apply(record, event, send, answer)
+        self.apply(cell, event, send, answer)
 
     async def wait_for(self, true: Callable[[], bool], *, timeout_s: float | None = None) -> bool:
         """Wait until a change makes `true()` hold; return False if the time is up first."""

@@ -33,6 +33,7 @@ from ssi.node.process import messages
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.ghost import Ghost, Kind
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.users import Users
 from ssi.node.process.location import Locator
 from ssi.node.process.orders import is_final
@@ -81,8 +82,8 @@ class Family:
         found = []
         for pid in list_children(parent):
             ghost = self._ghosts.find(pid)
-            away = ghost is not None and ghost.kind == Kind.PLACEHOLDER
-            node = ghost.below if ghost and away else self.locator.node
+            away = ghost is not None and ghost.now.kind == Kind.PLACEHOLDER
+            node = ghost.now.below if ghost and away else self.locator.node
             with contextlib.suppress(OSError):
                 whose = read_caller(pid)
                 group, session = os.getpgid(pid), os.getsid(pid)
@@ -105,10 +106,10 @@ class Family:
             here = [child.pid for child in children if child.node == self.locator.node]
             self._tasks.spawn(self._report_missing(ghost, here))
 
-    async def _report_missing(self, ghost: Ghost, children: Collection[int]) -> None:
+    async def _report_missing(self, ghost: Cell[Ghost], children: Collection[int]) -> None:
         """Report vanished children: a parent that ignores SIGCHLD gets no notice of their end."""
-        await self._ghosts.wait_for(lambda: ghost.is_settled)
-        for pid in set(children) - set(list_children(ghost.pid)):
+        await self._ghosts.wait_for(lambda: ghost.now.is_settled)
+        for pid in set(children) - set(list_children(ghost.now.pid)):
             self._ghosts.apply(ghost, life.on_child, pid, 0)
 
     def leave(self, parent: int) -> None:
@@ -116,19 +117,19 @@ class Family:
         remnant = self._ghosts.find(parent)
         for ghost in self._list_placeholders(parent):
             if remnant:
-                self._ghosts.apply(remnant, life.on_drop, ghost.pid)
+                self._ghosts.apply(remnant, life.on_drop, ghost.now.pid)
             self._retire(ghost)
 
-    def _retire(self, ghost: Ghost) -> None:
-        body = self.locator.bodies.find(ghost.pid)
-        if not ghost.start_time and ((body and body.runs) or is_stranger(ghost.pid)):
+    def _retire(self, ghost: Cell[Ghost]) -> None:
+        body = self.locator.bodies.find(ghost.now.pid)
+        if not ghost.now.start_time and ((body and body.now.runs) or is_stranger(ghost.now.pid)):
             # CRIU has not made the placeholder, and the child's stand-in or body has come instead.
             self._ghosts.apply(ghost, life.on_forget)
             return
-        self._ghosts.apply(ghost, life.on_retire, has_children=bool(list_children(ghost.pid)))
+        self._ghosts.apply(ghost, life.on_retire, has_children=bool(list_children(ghost.now.pid)))
 
-    def _list_placeholders(self, parent: int) -> list[Ghost]:
-        return [ghost for ghost in self._ghosts if ghost.stands_below(parent)]
+    def _list_placeholders(self, parent: int) -> list[Cell[Ghost]]:
+        return [ghost for ghost in self._ghosts.cells if ghost.now.stands_below(parent)]
 
     # -- a child that leaves its parent's ghost or remnant ---------------------------------------
 
@@ -136,7 +137,7 @@ class Family:
         """Return whether only its ghost could tell a body's parent of an end on `target`."""
         parent = parent_of(pid)
         if ghost := self._ghosts.find(parent):
-            return ghost.node != target
+            return ghost.now.node != target
         if self.rpc.is_leaving:
             return False  # parents leave first, so this parent ends with the node
         return bool(origin_of(parent)) and parent not in self.locator.stand_ins
@@ -147,14 +148,14 @@ class Family:
         if ghost is None or not home:
             return
         # The parent may move while its node is asked.
-        while told != ghost.node:
-            told = ghost.node
-            await self.rpc.tell(told, messages.ChildLeft(ghost.pid, pid, home))
+        while told != ghost.now.node:
+            told = ghost.now.node
+            await self.rpc.tell(told, messages.ChildLeft(ghost.now.pid, pid, home))
         self._ghosts.apply(ghost, life.on_drop, pid)
 
     def on_child_left(self, parent: int, pid: int, home: int) -> None:
         """Note that a child's home reports on the child from now on."""
-        if (ghost := self._ghosts.find(pid)) and ghost.stands_below(parent):
+        if (ghost := self._ghosts.find(pid)) and ghost.now.stands_below(parent):
             has_children = bool(list_children(pid))
             self._ghosts.apply(ghost, life.on_child_left, home, has_children=has_children)
 
@@ -189,12 +190,12 @@ class Family:
             away.append(child)
         self._settled[parent] = asyncio.Event()
         for child in here:
-            if (ghost := self._ghosts.find(child.pid)) and ghost.kind == Kind.REMNANT:
+            if (ghost := self._ghosts.find(child.pid)) and ghost.now.kind == Kind.REMNANT:
                 # The child has moved on, and the parent is going to wait for this remnant.
                 self._ghosts.apply(ghost, life.on_claim, parent, child.node)
         for child in away:
-            ghost = Ghost(secrets.token_hex(8), child.pid, child.node, 0, users=Users(ended=True))
-            self._ghosts.add(life.on_claim(ghost, parent, child.node))
+            new = Ghost(secrets.token_hex(8), child.pid, child.node, 0, users=Users(ended=True))
+            self._ghosts.add(life.on_claim(new, parent, child.node))
         lines = (
             f"{child.pid} {child.group} {child.session} {child.uid} {child.gid} {child.node}\n"
             for child in away
@@ -204,7 +205,7 @@ class Family:
 
     def restore_stops(self, parent: int, children: Sequence[Child]) -> None:
         """Have a restored parent collect each stop and continuation of its children once."""
-        away = {ghost.pid for ghost in self._list_placeholders(parent)}
+        away = {ghost.now.pid for ghost in self._list_placeholders(parent)}
         for child in children:
             if child.stops and parent_of(child.pid) == parent:
                 restore_stops(child.pid, child.stops, is_placeholder=child.pid in away)
@@ -241,10 +242,10 @@ class Family:
         if ghost := self._ghost_of(request.parent, call):
             self._ghosts.apply(ghost, life.on_body_end)
 
-    def _ghost_of(self, parent: int, call: Call) -> Ghost | None:
+    def _ghost_of(self, parent: int, call: Call) -> Cell[Ghost] | None:
         """Return the ghost or remnant here of a parent that is on the asking node."""
         ghost = self._ghosts.find(parent)
-        return ghost if ghost and ghost.node == call.node else None
+        return ghost if ghost and ghost.now.node == call.node else None
 
     # -- a held ghost, which is not below its parent's ghost or remnant ---------------------------
 
@@ -257,10 +258,10 @@ class Family:
 
     async def _answer_held(self, request: messages.HeldChanged, call: Call) -> None:
         pid = request.pid
-        if (ghost := self._ghosts.find(pid)) and (settled := self._settled.get(ghost.parent)):
+        if (ghost := self._ghosts.find(pid)) and (settled := self._settled.get(ghost.now.parent)):
             await settled.wait()
             ghost = self._ghosts.find(pid)
-        if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.below == call.node:
+        if ghost and ghost.now.kind == Kind.PLACEHOLDER and ghost.now.below == call.node:
             self._ghosts.apply(ghost, life.on_status, request.status)
             await self._ghosts.follow_change(ghost)
 
@@ -270,7 +271,7 @@ class Family:
         parent, pid, status = request.parent, request.pid, request.status
         if settled := self._settled.get(parent):
             await settled.wait()
-        if (ghost := self._ghosts.find(pid)) and ghost.stands_below(parent):
+        if (ghost := self._ghosts.find(pid)) and ghost.now.stands_below(parent):
             raise_total(pid, request.usage)
             self._ghosts.apply(ghost, life.on_status, status)
             await self._ghosts.follow_change(ghost)
@@ -278,10 +279,10 @@ class Family:
             # The parent has learnt of the end in another way, or does not know the child.
             self._tasks.spawn(self.rpc.tell(call.node, messages.ChildReaped(parent, pid)))
 
-    async def _end_orphan(self, ghost: Ghost) -> None:
+    async def _end_orphan(self, ghost: Cell[Ghost]) -> None:
         """End the remnant above the real child, as the placeholder's parent has ended."""
-        await self.rpc.tell(ghost.below, messages.ParentEnded(ghost.parent))
-        if self._ghosts.find(ghost.pid) is ghost:
+        await self.rpc.tell(ghost.now.below, messages.ParentEnded(ghost.now.parent))
+        if self._ghosts.find(ghost.now.pid) is ghost:
             self._retire(ghost)
 
     async def report_lost(self, parent: int, node: int) -> None:
@@ -290,7 +291,7 @@ class Family:
 
     async def _answer_lost(self, request: messages.ChildrenLost, call: Call) -> None:
         for ghost in self._list_placeholders(request.parent):
-            if ghost.below == call.node:
+            if ghost.now.below == call.node:
                 self._ghosts.apply(ghost, life.on_status, signal.SIGKILL)
 
 

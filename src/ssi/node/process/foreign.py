@@ -178,7 +178,7 @@ class Foreign:
         """Wait for the commands of these ghosts: before its exec, a body is root's launcher."""
         ghosts = self._locator.ghosts
         found = [ghost for ghost in map(ghosts.find, pids) if ghost]
-        await ghosts.wait_for(lambda: not any(one.starts for one in found), timeout_s=STARTS_S)
+        await ghosts.wait_for(lambda: not any(one.now.starts for one in found), timeout_s=STARTS_S)
 
     async def _ask_started(self, request: Inquiry) -> Reply:
         """Ask the node of a ghost's body, which may not have started the body yet, or lost it."""

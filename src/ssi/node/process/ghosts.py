@@ -32,6 +32,7 @@ from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
 from ssi.node.process.lifecycle.ghost import BACK_S, Ghost, Phase, Sight
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.orders import (
     ANSWERED,
     CONTINUED,
@@ -65,7 +66,7 @@ class Ghosts(Driver[Ghost]):
     def __init__(self, cluster: Cluster, ics: Ics, porter: Porter, rpc: Rpc) -> None:
         super().__init__(Ghost, "ghosts", rpc)
         self._porter = porter
-        self._outputs: dict[Ghost, Output] = {}
+        self._outputs: dict[Cell[Ghost], Output] = {}
         self._numbers = itertools.count(1)
         self._calls: dict[int, tuple[str, bytes]] = {}
         """The ghost's ID and the order, for each order whose result a body waits for."""
@@ -76,9 +77,9 @@ class Ghosts(Driver[Ghost]):
         """The wait statuses of held ghosts, for parents that move before they collect a child."""
         self.listing: set[int] = set()
         """The nodes whose bodies are getting held ghosts. A report must not come before these."""
-        self.on_orphan: Callable[[Ghost], object] = lambda _: None
+        self.on_orphan: Callable[[Cell[Ghost]], object] = lambda _: None
         """Called when the parent of a placeholder has ended."""
-        for ghost in self:
+        for ghost in self.cells:
             self.apply(ghost, life.on_restart)
         self.follow(cluster)
         ics.serve(
@@ -97,8 +98,8 @@ class Ghosts(Driver[Ghost]):
 
     # -- effects ---------------------------------------------------------------------------------
 
-    def _act(self, record: Ghost, effect: Effect) -> None:  # noqa: C901 - one case for each effect
-        ghost, output = record, self._outputs.get(record)
+    def _act(self, cell: Cell[Ghost], effect: Effect) -> None:  # noqa: C901 - one case for each effect
+        ghost, output = cell, self._outputs.get(cell)
         match effect:
             case Tell() if output:
                 self._tell(ghost, output, effect)
@@ -109,53 +110,55 @@ class Ghosts(Driver[Ghost]):
             case Poll():
                 self._poll(ghost, effect)
             case Share(pid=None):
-                self._porter.forget_ghost(ghost.id)
+                self._porter.forget_ghost(ghost.now.id)
             case Share(pid=int(pid)):
-                self._porter.share_ghost(ghost.id, pid)
+                self._porter.share_ghost(ghost.now.id, pid)
             case Do.EXPLAIN if output:
-                self.lost.put(ghost.pid, ghost.start_time)
-                output.warn(f"onnode: node{ghost.node} was lost\r\n")
+                self.lost.put(ghost.now.pid, ghost.now.start_time)
+                output.warn(f"onnode: node{ghost.now.node} was lost\r\n")
             case Do.WAKE | Do.RESUME:
-                wake(ghost.pid, quietly=effect is Do.WAKE)
-            case Do.KILL if look(ghost) is not Sight.NOTHING:
-                kill(ghost.pid)
+                wake(ghost.now.pid, quietly=effect is Do.WAKE)
+            case Do.KILL if look(ghost.now) is not Sight.NOTHING:
+                kill(ghost.now.pid)
             case Do.AWAIT_REAPED:
                 here = self._rpc.node
-                self._then(exits.wait_reaped(ghost.pid), ghost, lambda it: life.on_reaped(it, here))
+                self._then(
+                    exits.wait_reaped(ghost.now.pid), ghost, lambda it: life.on_reaped(it, here)
+                )
 
-    def _tell(self, ghost: Ghost, output: Output, tell: Tell) -> None:
+    def _tell(self, ghost: Cell[Ghost], output: Output, tell: Tell) -> None:
         if tell.order is Order.CLOSE:
-            self._porter.close_descriptor(ghost.id, tell.fd)
+            self._porter.close_descriptor(ghost.now.id, tell.fd)
         output.order(pack_order(**tell._asdict()))
         if tell.order is Order.STATE:
             # Let the ghost run first: its parent waits for the ghost, not for ssid's other work.
             os.sched_yield()
 
-    def _poll(self, ghost: Ghost, poll: Poll) -> None:
-        if ghost.poll == poll:
-            self.apply(ghost, life.on_seen, poll, look(ghost))
+    def _poll(self, ghost: Cell[Ghost], poll: Poll) -> None:
+        if ghost.now.poll == poll:
+            self.apply(ghost, life.on_seen, poll, look(ghost.now))
 
     # -- the ghost's connection ------------------------------------------------------------------
 
-    def recognize(self, pid: int, keeps: int) -> Ghost | None:
+    def recognize(self, pid: int, keeps: int) -> Cell[Ghost] | None:
         """Return the record of a process that connects, which may be a fork of ghost `keeps`."""
-        if keeps and (before := self.find(keeps)) and before.left_by >= 0:
+        if keeps and (before := self.find(keeps)) and before.now.left_by >= 0:
             # The previous ssid has missed the fork's report.
-            self._pass_to(before, pid, before.left_by)
+            self._pass_to(before, pid, before.now.left_by)
         ghost = self.find(pid)
-        if ghost and look(ghost) is Sight.NOTHING:
+        if ghost and look(ghost.now) is Sight.NOTHING:
             self.apply(ghost, life.on_end)
             return None
         return ghost
 
-    async def attend(self, ghost: Ghost, request: local.Request, output: Output) -> None:
+    async def attend(self, ghost: Cell[Ghost], request: local.Request, output: Output) -> None:
         """Receive a ghost's reports until the ghost has ended."""
         self._outputs[ghost] = output
         try:
             for key, packed in self._calls.values():
-                if key == ghost.id:
+                if key == ghost.now.id:
                     output.order(packed)
-            self.apply(ghost, life.on_connect, ghost.start_time or start_of(ghost.pid))
+            self.apply(ghost, life.on_connect, ghost.now.start_time or start_of(ghost.now.pid))
             # The caller's end ends this task. Until then, a stopped ghost may have to be woken.
             while True:
                 self._take_report(ghost, await request.inbox.receive_report(), request.uid)
@@ -163,10 +166,10 @@ class Ghosts(Driver[Ghost]):
             del self._outputs[ghost]
             self.apply(ghost, life.on_end)
 
-    def _take_report(self, ghost: Ghost, report: bytes, uid: int) -> None:
+    def _take_report(self, ghost: Cell[Ghost], report: bytes, uid: int) -> None:
         kind, number, result, data = parse_report(report)
         match kind:
-            case Report.RESULT if self._calls.get(number, [""])[0] == ghost.id:
+            case Report.RESULT if self._calls.get(number, [""])[0] == ghost.now.id:
                 self._results[number] = result, data
                 self.changes.notify()
             case Report.AWAKE:
@@ -178,42 +181,42 @@ class Ghosts(Driver[Ghost]):
                 # The ghost of an older root does not number its signals.
                 once = number or secrets.randbits(63)
                 self.apply(ghost, life.on_signal, once, parse_signal(data))
-            case Report.ORPHAN if ghost.kind is life.Kind.PLACEHOLDER:
+            case Report.ORPHAN if ghost.now.kind is life.Kind.PLACEHOLDER:
                 self.on_orphan(ghost)
             case Report.ORPHAN:
                 self.apply(ghost, life.on_orphan)
-            case Report.CHILD if ghost.adopted and 0 < number <= MAX_PID and result in STATUSES:
+            case Report.CHILD if ghost.now.adopted and 0 < number <= MAX_PID and result in STATUSES:
                 self._take_child(ghost, number, result)
             case Report.REAPED:
                 self.apply(ghost, life.on_child_reaped, number)
             case Report.ALONE:
                 self.apply(ghost, life.on_alone)
 
-    def _take_child(self, ghost: Ghost, pid: int, status: int) -> None:
-        is_child = parent_of(pid) == ghost.pid  # a ghost could name any process
+    def _take_child(self, ghost: Cell[Ghost], pid: int, status: int) -> None:
+        is_child = parent_of(pid) == ghost.now.pid  # a ghost could name any process
         if is_child and os.WIFSTOPPED(status) and (stops := read_stops(pid)):
             self.apply(ghost, life.on_child_stop, pid, status, stops.count)
         else:
             usage = read_total(pid) if is_child and is_final(status) else ()
             self.apply(ghost, life.on_child, pid, status, usage)
 
-    def _pass_to(self, ghost: Ghost, pid: int, uid: int) -> None:
+    def _pass_to(self, ghost: Cell[Ghost], pid: int, uid: int) -> None:
         """Make the fork `pid` the ghost, if the fork belongs to the reporting user `uid`."""
         try:
             start_time = start_of(pid)
             if self.find(pid) or read_caller(pid).uids[1] != uid:
-                raise ProtocolError(f"{pid} as the keeper of {ghost.pid}")
+                raise ProtocolError(f"{pid} as the keeper of {ghost.now.pid}")
         except (OSError, ValueError, IndexError):
             return  # the fork has just ended
         self.apply(ghost, life.on_fork, pid, start_time)
 
-    async def settle(self, ghost: Ghost) -> None:
+    async def settle(self, ghost: Cell[Ghost]) -> None:
         """Wait until the ghost has its orders: the next ssid would not know of them."""
-        await self.wait_for(lambda: ghost.over or not ghost.orders)
+        await self.wait_for(lambda: ghost.now.over or not ghost.now.orders)
 
-    async def follow_change(self, ghost: Ghost) -> None:
+    async def follow_change(self, ghost: Cell[Ghost]) -> None:
         """Wait until the ghost has stopped or continued, so that its parent hears of each."""
-        await self.wait_for(lambda: ghost.over or ghost.change is None, timeout_s=STOPS_S)
+        await self.wait_for(lambda: ghost.now.over or ghost.now.change is None, timeout_s=STOPS_S)
 
     # -- moves and job control -------------------------------------------------------------------
 
@@ -227,38 +230,40 @@ class Ghosts(Driver[Ghost]):
             if (ghost := self.find(pid)) and is_stopped(pid):
                 self.apply(ghost, life.on_resume)
 
-    async def send_home(self, ghost: Ghost, move: str) -> None:
+    async def send_home(self, ghost: Cell[Ghost], move: str) -> None:
         """Order the ghost to become its body, which `move` brings; raises OSError, SsiError."""
-        pid = ghost.pid
+        pid = ghost.now.pid
 
         def is_awake() -> bool:
             # A ghost that stopped with the order unread would have no record, and never be woken.
             if is_stopped(pid):
                 wake(pid)
                 return False
-            return ghost.over or (ghost.connected and not ghost.stops)
+            return ghost.now.over or (ghost.now.connected and not ghost.now.stops)
 
-        if not await wait_until(is_awake, timeout_s=BACK_S) or not ghost.body_node:
+        if not await wait_until(is_awake, timeout_s=BACK_S) or not ghost.now.body_node:
             raise SsiError("its ghost has been killed")
-        kept = ghost.users.kept
+        kept = ghost.now.users.kept
         self.apply(ghost, life.on_home, move)
-        if not await self.wait_for(lambda: ghost.pid != pid or ghost.over, timeout_s=BACK_S):
+        if not await self.wait_for(
+            lambda: ghost.now.pid != pid or ghost.now.over, timeout_s=BACK_S
+        ):
             raise SsiError("its ghost has left no fork")
-        if not ghost.over:
-            self._porter.share_ghost(ghost.id, ghost.pid, kept)
+        if not ghost.now.over:
+            self._porter.share_ghost(ghost.now.id, ghost.now.pid, kept)
 
-    def take_back(self, ghost: Ghost) -> None:
+    def take_back(self, ghost: Cell[Ghost]) -> None:
         """Enter the earlier record of a ghost that has failed to become its body."""
-        if keeper := self.get(ghost.id):
+        if keeper := self.get(ghost.now.id):
             self.apply(keeper, life.on_forget)
-            if keeper.pid != ghost.pid:
+            if keeper.now.pid != ghost.now.pid:
                 self._act(keeper, Do.KILL)
-        self.add(ghost)
+        self._enter(ghost)
 
     def release(self) -> None:
         """Kill the ghosts of moved bodies; the bodies continue after this node has left."""
-        for ghost in self:
-            if ghost.adopted and ghost.found_by:
+        for ghost in self.cells:
+            if ghost.now.adopted and ghost.now.found_by:
                 self.apply(ghost, life.on_kill)
 
     # -- requests from a body's node -------------------------------------------------------------
@@ -270,10 +275,10 @@ class Ghosts(Driver[Ghost]):
         def is_useless() -> bool:
             # A failed homecoming replaces the record.
             now = self.get(request.id)
-            return now is None or now.over or now.held
+            return now is None or now.now.over or now.now.held
 
         ghost = self.get(request.id)
-        if not ghost or is_useless() or not ghost.is_used_by(call.node):
+        if not ghost or is_useless() or not ghost.now.is_used_by(call.node):
             return -errno.EIO, b""
         number = next(self._numbers)
         packed = pack_order(
@@ -285,7 +290,7 @@ class Ghosts(Driver[Ghost]):
             flags=request.flags,
             data=request.data,
         )
-        self._calls[number] = ghost.id, packed
+        self._calls[number] = ghost.now.id, packed
         try:
             # A disconnected ghost receives the order when it reconnects.
             if output := self._outputs.get(ghost):
@@ -310,13 +315,13 @@ class Ghosts(Driver[Ghost]):
         await self.wait_for(lambda: call.node not in self.listing)
         if ghost := self.get(request.id):
             # The body's node forgets an ended body, and would obey a repeated start.
-            await self.wait_for(lambda: not ghost.starts)
+            await self.wait_for(lambda: not ghost.now.starts)
             uid = -1
-            if request.others or ghost.users.others:
+            if request.others or ghost.now.users.others:
                 with contextlib.suppress(ProcessLookupError):
-                    uid = read_caller(ghost.pid).uids[1]
-            if ghost.body_node == call.node:
-                raise_total(ghost.pid, request.usage)
+                    uid = read_caller(ghost.now.pid).uids[1]
+            if ghost.now.body_node == call.node:
+                raise_total(ghost.now.pid, request.usage)
             self.apply(ghost, life.on_body_change, call.node, request, uid)
             await self.follow_change(ghost)
 
@@ -324,13 +329,13 @@ class Ghosts(Driver[Ghost]):
         await self.wait_for(lambda: call.node not in self.listing)
         if ghost := self.get(request.id):
             # The source would forget the body, and obey a repeated start.
-            await self.wait_for(lambda: not ghost.starts)
+            await self.wait_for(lambda: not ghost.now.starts)
             if self._rpc.is_alive(request.node):
                 self.apply(ghost, life.on_move, call.node, request)
-        return ghost is not None and ghost.body_node == request.node
+        return ghost is not None and ghost.now.body_node == request.node
 
     async def _answer_where(self, request: messages.FindBody, _: Call) -> int:
-        if (ghost := self.get(request.id)) and ghost.node == request.dead:
+        if (ghost := self.get(request.id)) and ghost.now.node == request.dead:
             # A late request of the dead node must not move the body any more.
             self.apply(ghost, life.on_node_lost)
-        return ghost.body_node if ghost else 0
+        return ghost.now.body_node if ghost else 0

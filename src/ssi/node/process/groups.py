@@ -20,6 +20,7 @@ from ssi.node.process.driver import Driver
 from ssi.node.process.lifecycle import peer as life
 from ssi.node.process.lifecycle.effects import Effect
 from ssi.node.process.lifecycle.peer import Peer
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.standins import StandIns
 
 POLL_S = 10.0
@@ -47,11 +48,11 @@ class Groups(Driver[Peer]):
             GroupsUsed.answered_by(self._answer_used), ListGroups.answered_by(self._answer_list)
         )
 
-    def _get_peer(self, node: int) -> Peer:
+    def _get_peer(self, node: int) -> Cell[Peer]:
         return self.get(str(node)) or self.add(Peer(str(node)))
 
-    def _act(self, record: Peer, effect: Effect) -> None:
-        del record, effect  # Do.RESERVE
+    def _act(self, cell: Cell[Peer], effect: Effect) -> None:
+        del cell, effect  # Do.RESERVE
         reserve({number for peer in self for number in peer.used})
 
     # -- on the members' node --------------------------------------------------------------------
@@ -71,8 +72,8 @@ class Groups(Driver[Peer]):
         numbers = self._list_foreign()
         for home in {origin_of(number) for number in numbers}:
             peer = self._get_peer(home)
-            listings = peer.listings
-            if new := _select(home, numbers - peer.reported):
+            listings = peer.now.listings
+            if new := _select(home, numbers - peer.now.reported):
                 # A home that is down asks after its return.
                 with contextlib.suppress(SsiError):
                     await self._rpc.insist(home, GroupsUsed(new))

@@ -48,14 +48,14 @@ class Locator:
     def find(self, pid: int) -> int:
         """Return the node to ask about `pid`: this node if the process can only be here."""
         if ghost := self.ghosts.find(pid):
-            return ghost.node
+            return ghost.now.node
         if self.bodies.find(pid):
             return self.node
         return origin_of(pid) or self.node
 
     def is_arriving(self, pid: int) -> bool:
         """Return whether `pid` is being restored here, and may still run on the source."""
-        return any(body.pid == pid for body in self.bodies.arriving)
+        return any(body.now.pid == pid for body in self.bodies.arriving)
 
     def is_leaving(self, pid: int) -> bool:
         """Return whether `pid` is a body that is frozen for a move: a signal would be lost."""
@@ -67,9 +67,9 @@ class Locator:
 
     async def wait_stayed(self, pid: int) -> bool:
         """Wait until a frozen body's move is over; return whether the process is still here."""
-        frozen = [body for body in self.bodies if body.leaves and body.pid == pid]
-        await self.bodies.wait_for(lambda: all(body.is_settled for body in frozen))
-        return not any(body.has_left for body in frozen) and not self.is_ghost(pid)
+        frozen = [body for body in self.bodies.cells if body.now.leaves and body.now.pid == pid]
+        await self.bodies.wait_for(lambda: all(body.now.is_settled for body in frozen))
+        return not any(body.now.has_left for body in frozen) and not self.is_ghost(pid)
 
     def only_holds_pid(self, pid: int) -> bool:
         """Return whether a process of this node only stands for a process elsewhere."""

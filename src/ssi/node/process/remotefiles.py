@@ -27,6 +27,7 @@ from ssi.node.process.bodies import Bodies
 from ssi.node.process.device import Device, Owner, Result, Wanted
 from ssi.node.process.jobcontrol import has_members, parent_of, refuses, session_of, stop_for
 from ssi.node.process.lifecycle.body import Body, on_lend
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.messages import OrderGhost
 from ssi.node.process.orders import BACKGROUND, Order
 from ssi.node.process.orders import Flag as OrderFlag
@@ -108,10 +109,10 @@ class RemoteFiles(Owner):
     def _lacks_terminal(self, wanted: Wanted) -> bool:
         """Return whether the body has given its terminal to another group than the caller's."""
         body, _ = self._bodies.of(wanted.handle)
-        if not body.foreground:
+        if not body.now.foreground:
             return False
         with contextlib.suppress(ProcessLookupError):
-            return os.getpgid(wanted.thread) != body.foreground
+            return os.getpgid(wanted.thread) != body.now.foreground
         return False
 
     # -- requests that the porter passes on ------------------------------------------------------
@@ -136,7 +137,7 @@ class RemoteFiles(Owner):
 
     async def _do(self, wanted: Wanted, call: Frame) -> Result:
         body, fd = self._bodies.of(wanted.handle)
-        owner, end = self._porter.owner(body.home), end_of(body.id, fd)
+        owner, end = self._porter.owner(body.now.home), end_of(body.now.id, fd)
         flags = call.flags | (Flag.NONBLOCK if wanted.nonblock else 0)
         call = dataclasses.replace(call, end=end, flags=flags)
         answer = await self._porter.ask(owner, call, wanted.number | AGAIN)
@@ -145,7 +146,7 @@ class RemoteFiles(Owner):
     async def cancel(self, wanted: Wanted) -> None:
         """Interrupt a pending request."""
         with contextlib.suppress(OSError):
-            owner = self._porter.owner(self._bodies.of(wanted.handle)[0].home)
+            owner = self._porter.owner(self._bodies.of(wanted.handle)[0].now.home)
             self._porter.cancel_there(owner, Kind.FILE, wanted.number | AGAIN)
 
     # -- calls that the ghost makes, as a member of its terminal's session -----------------------
@@ -161,9 +162,9 @@ class RemoteFiles(Owner):
     ) -> Result:
         """Send the ghost an order; raises OSError when no ghost is left."""
         body, fd = self._bodies.of(handle)
-        request = OrderGhost(body.id, order, fd, value, size, flags, data)
+        request = OrderGhost(body.now.id, order, fd, value, size, flags, data)
         try:
-            return Result(*await self._rpc.ask(body.home, request, timeout_s=FOREVER_S))
+            return Result(*await self._rpc.ask(body.now.home, request, timeout_s=FOREVER_S))
         except NodeLost as error:
             raise OSError(errno.EIO, str(error)) from error
 
@@ -177,8 +178,8 @@ class RemoteFiles(Owner):
         send = functools.partial(self._order, wanted.handle, order, command, size)
         if returned:
             result = await send(data)
-            if command == TIOCGPGRP and result.value >= 0 and body.foreground:
-                return dataclasses.replace(result, data=_PID.pack(body.foreground))
+            if command == TIOCGPGRP and result.value >= 0 and body.now.foreground:
+                return dataclasses.replace(result, data=_PID.pack(body.now.foreground))
             return result
         lends = command == TIOCSPGRP and has_members(*_PID.unpack(data))
         result = await self._set(wanted, functools.partial(send, data + OR_OWN if lends else data))
@@ -222,7 +223,7 @@ class RemoteFiles(Owner):
 
     async def _open_terminal(self, thread: int) -> int | None:
         body = await self._find_above(read_caller(thread).pid)
-        if body is None or not body.tty:
+        if body is None or not body.now.tty:
             return None
         result = await self._order(self._bodies.handle_of(body, 0), Order.TERMINAL)
         if result.value < 0:
@@ -231,7 +232,7 @@ class RemoteFiles(Owner):
         self._bodies.count(handle)
         return handle
 
-    async def _find_above(self, pid: int) -> Body | None:
+    async def _find_above(self, pid: int) -> Cell[Body] | None:
         """Return the body that process `pid` of the same session is, or descends from."""
         session = session_of(pid)
         line = []

@@ -32,8 +32,8 @@ from ssi.node.process.driver import Driver
 from ssi.node.process.jobcontrol import is_in_use, list_group, session_of
 from ssi.node.process.lifecycle import standin as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll
-from ssi.node.process.lifecycle.standin import VISITORS, Phase, StandIn
-from ssi.node.process.lifecycle.table import Entry
+from ssi.node.process.lifecycle.standin import VISITORS, Phase, StandIn, User
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.userland.launcher import LEADS, STAYS, Launcher, Program
 
 logger = logging.getLogger(__name__)
@@ -72,7 +72,7 @@ class StandIns(Driver[StandIn]):
         self._launcher = launcher
         self._sockets = self._directory.with_name("standin-sockets")
         self._sockets.mkdir(mode=0o700, exist_ok=True)
-        self._clients: dict[StandIn | None, Launcher] = {}
+        self._clients: dict[Cell[StandIn] | None, Launcher] = {}
         self.devices_shown = asyncio.Event()
         """Set once /devfs exists, from which the visitors' stand-ins take /dev."""
         self.on_change: Callable[[str, int], None] = lambda _key, _status: None
@@ -100,22 +100,22 @@ class StandIns(Driver[StandIn]):
     def devices_of(self, pid: int) -> int:
         """Return the node whose /dev a process here has; raises OSError."""
         space = _mounts_of(pid)
-        for one in self:
+        for one in self.cells:
             with contextlib.suppress(OSError):
-                if one.is_for_visitors and _mounts_of(one.found_by) == space:
-                    return one.devices
+                if one.now.is_for_visitors and _mounts_of(one.now.found_by) == space:
+                    return one.now.devices
         return self._rpc.node
 
     async def take_over(self) -> None:
         """Connect to the previous ssid's stand-ins, whose bodies must have been entered."""
         await self._launcher.wait_connected()
-        for one in self:
-            self.hold(one.parent, one)
-        await asyncio.gather(*map(self._connect, self))
+        for one in self.cells:
+            self.hold(one.now.parent, one)
+        await asyncio.gather(*map(self._connect, self.cells))
 
     # -- users -----------------------------------------------------------------------------------
 
-    async def use(self, user: Entry, place: Place) -> StandIn:
+    async def use(self, user: User, place: Place) -> Cell[StandIn]:
         """Return the stand-in below which `user` is to be born; raises SsiError.
 
         The visitors' stand-in replaces a parent whose PID is in no node's range (each node has such
@@ -134,27 +134,27 @@ class StandIns(Driver[StandIn]):
                 self.leave(user)
         return await self._have(user, 0, place)
 
-    def hold(self, pid: int, user: Entry) -> None:
+    def hold(self, pid: int, user: User) -> None:
         """Enter an existing process as a user of stand-in `pid`, if there is one."""
-        for one in self:
-            if pid and one.pid == pid:
+        for one in self.cells:
+            if pid and one.now.pid == pid:
                 self.apply(one, life.on_use, user, starts=False)
 
-    def note_start(self, user: Entry) -> None:
+    def note_start(self, user: User) -> None:
         """Record that the start of `user` is over."""
-        for one in self:
-            if user in one.starting:
+        for one in self.cells:
+            if user in one.now.starting:
                 self.apply(one, life.on_use, user, starts=False)
 
-    def leave(self, user: Entry) -> None:
+    def leave(self, user: User) -> None:
         """Remove `user` from the users of all stand-ins."""
-        for one in self:
-            if user in one.users:
+        for one in self.cells:
+            if user in one.now.users:
                 self.apply(one, life.on_leave, user)
 
     # -- starts ----------------------------------------------------------------------------------
 
-    async def _have_group(self, user: Entry, place: Place) -> None:
+    async def _have_group(self, user: User, place: Place) -> None:
         """Have the group here that `user` is to join; other processes may have brought it."""
         group, session = place.group, place.session
         if group in {0, session}:
@@ -163,7 +163,7 @@ class StandIns(Driver[StandIn]):
         if has_stand_in or session not in map(session_of, list_group(group)):
             await self._have(user, group, place)
 
-    async def _have(self, user: Entry, pid: int, place: Place) -> StandIn:
+    async def _have(self, user: User, pid: int, place: Place) -> Cell[StandIn]:
         """Find or start the stand-in `pid` for `user`, 0 for the visitors'; raises SsiError."""
         key = str(pid) if pid else f"{VISITORS}{place.devices}"
         if not pid or not features.SUBSTITUTES:
@@ -184,12 +184,12 @@ class StandIns(Driver[StandIn]):
     def _needs_substitute(self, pid: int, place: Place) -> bool:
         """Return whether a process, a group, a session or an unfit stand-in has the number."""
         if one := self.get(str(pid)):
-            is_bound = one.phase is Phase.LIVES and bool(origin_of(place.session))
+            is_bound = one.now.phase is Phase.LIVES and bool(origin_of(place.session))
             return is_bound and not place.leads and session_of(pid) != place.session
         return not is_ending(pid) if session_of(pid) else is_in_use(pid)
 
-    async def _have_as(self, key: str, user: Entry, place: Place) -> StandIn:
-        await self.wait_for(lambda: not ((one := self.get(key)) and one.phase is Phase.ENDING))
+    async def _have_as(self, key: str, user: User, place: Place) -> Cell[StandIn]:
+        await self.wait_for(lambda: not ((one := self.get(key)) and one.now.phase is Phase.ENDING))
         if (one := self.get(key)) is None:
             new = StandIn(key, int(key) if key.isdigit() else 0, place.devices, leads=True)
             if not is_ending(new.pid):
@@ -198,31 +198,33 @@ class StandIns(Driver[StandIn]):
             one = self.add(dataclasses.replace(new, leads=leads))
             self._tasks.spawn(self._connect(one, place))
         self.apply(one, life.on_use, user, starts=True)
-        await self.wait_for(lambda: one.phase is not Phase.STARTING)
-        if one.phase is not Phase.LIVES:
-            raise SsiError(one.failure or f"stand-in {key} has ended")
+        await self.wait_for(lambda: one.now.phase is not Phase.STARTING)
+        if one.now.phase is not Phase.LIVES:
+            raise SsiError(one.now.failure or f"stand-in {key} has ended")
         return one
 
-    async def _fork(self, one: StandIn, place: Place) -> None:
-        if one.is_for_visitors:
-            program = Program([], {}, home_directory(one.devices), visitors=bool(features.MOUNTS))
+    async def _fork(self, one: Cell[StandIn], place: Place) -> None:
+        if one.now.is_for_visitors:
+            program = Program(
+                [], {}, home_directory(one.now.devices), visitors=bool(features.MOUNTS)
+            )
         else:
-            above = 0 if one.leads else self._find_above(one.stands_for, place)
-            self.apply(one, life.on_place, await self._have(one, above, place))
+            above = 0 if one.now.leads else self._find_above(one.now.stands_for, place)
+            self.apply(one, life.on_place, (await self._have(one, above, place)).now)
             # A stand-in that is no leader is in the session's own group: no call asks for that.
-            group = STAYS if one.leads else LEADS
-            program = Program([], {}, pid=one.pid, session=one.leads, group=group)
-            if one.is_substitute:
-                program = dataclasses.replace(program, group=one.stands_for, substitute=True)
-        parent = self.client_of(one.parent)
-        parent.forget(one.job)  # an earlier stand-in may have ended while no ssid ran
+            group = STAYS if one.now.leads else LEADS
+            program = Program([], {}, pid=one.now.pid, session=one.now.leads, group=group)
+            if one.now.is_substitute:
+                program = dataclasses.replace(program, group=one.now.stands_for, substitute=True)
+        parent = self.client_of(one.now.parent)
+        parent.forget(one.now.job)  # an earlier stand-in may have ended while no ssid ran
 
         async def request() -> int:
             # The request may wait for the launcher until after the timeout.
             with _listen(self._path_of(one)) as listener:
-                return await parent.start(one.job, program, [listener.fileno()])
+                return await parent.start(one.now.job, program, [listener.fileno()])
 
-        with any_pid(self._rpc.node, one.pid):
+        with any_pid(self._rpc.node, one.now.pid):
             start = self._tasks.spawn(request())
             if not await wait_at_most(START_S, asyncio.shield(start)):
                 self._tasks.spawn(_kill_late(start))
@@ -236,7 +238,10 @@ class StandIns(Driver[StandIn]):
         return place.session if is_here else above
 
     async def _connect(
-        self, one: StandIn, place: Place | None = None, children: Mapping[str, int] | None = None
+        self,
+        one: Cell[StandIn],
+        place: Place | None = None,
+        children: Mapping[str, int] | None = None,
     ) -> None:
         """Connect to a stand-in. Start it first at `place`, or name its `children` afterwards."""
         client = self._clients[one] = Launcher(self._rpc.node, Path(self._path_of(one)))
@@ -250,62 +255,64 @@ class StandIns(Driver[StandIn]):
                 client.adopt(children)
         except (OSError, SsiError) as error:
             if client.pid and isinstance(error, TimeoutError):
-                kill(one.pid or client.pid)
+                kill(one.now.pid or client.pid)
             client.close()
             if not place:
-                logger.warning("stand-in %s is lost, and its children orphaned: %r", one.id, error)
+                logger.warning(
+                    "stand-in %s is lost, and its children orphaned: %r", one.now.id, error
+                )
                 self._orphan_below(one)
-            self.apply(one, life.on_end, str(error) or f"stand-in {one.id} does not answer")
+            self.apply(one, life.on_end, str(error) or f"stand-in {one.now.id} does not answer")
             return
         self.note_start(one)
         self.apply(one, life.on_connect, client.pid)
         self._then(client.wait_gone(), one, life.on_kill)
 
-    def _path_of(self, one: StandIn) -> str:
-        return f"{self._sockets}/{one.id}"
+    def _path_of(self, one: Cell[StandIn]) -> str:
+        return f"{self._sockets}/{one.now.id}"
 
     # -- ends ------------------------------------------------------------------------------------
 
-    def _act(self, record: StandIn, effect: Effect) -> None:
+    def _act(self, cell: Cell[StandIn], effect: Effect) -> None:
         match effect:
             case Poll():
                 loop = asyncio.get_running_loop()
-                loop.call_later(effect.delay_s, self.apply, record, life.on_timeout, effect)
+                loop.call_later(effect.delay_s, self.apply, cell, life.on_timeout, effect)
             case Do.END:
-                self._tasks.spawn(self._end(record))
+                self._tasks.spawn(self._end(cell))
             case Do.REMOVE:
-                del self._clients[record]
-                forget_file(self._path_of(record))
-                self.leave(record)
+                del self._clients[cell]
+                forget_file(self._path_of(cell))
+                self.leave(cell)
 
-    def _orphan_below(self, one: StandIn) -> None:
-        for below in self:
-            if below.parent == one.pid:
+    def _orphan_below(self, one: Cell[StandIn]) -> None:
+        for below in self.cells:
+            if below.now.parent == one.now.pid:
                 self.apply(below, life.on_orphan)
-        self.on_end(one.pid)
+        self.on_end(one.now.pid)
 
-    async def _end(self, one: StandIn) -> None:
-        client, parent = self._clients[one], self.client_of(one.parent)
+    async def _end(self, one: Cell[StandIn]) -> None:
+        client, parent = self._clients[one], self.client_of(one.now.parent)
         self._orphan_below(one)
         client.end()
-        if not await wait_at_most(END_S, parent.wait(one.job)):
-            logger.warning("stand-in %d does not end, and is killed", one.pid)
-            if pid := parent.pid_of(one.job):
+        if not await wait_at_most(END_S, parent.wait(one.now.job)):
+            logger.warning("stand-in %d does not end, and is killed", one.now.pid)
+            if pid := parent.pid_of(one.now.job):
                 kill(pid)
-            if not await wait_at_most(KILLED_S, parent.wait(one.job)):
-                logger.error("stand-in %d cannot be killed", one.pid)
+            if not await wait_at_most(KILLED_S, parent.wait(one.now.job)):
+                logger.error("stand-in %d cannot be killed", one.now.pid)
                 self.apply(one, life.on_survive)
                 return
-        parent.forget(one.job)
+        parent.forget(one.now.job)
         # Close only now: a stand-in whose replies stay unread may lose ssid's request.
         client.close()
         self.apply(one, life.on_end)
 
     async def end(self, pid: int) -> None:
         """End a stand-in whose process has ended. The kernel orphans the stand-in's children."""
-        if (one := self.get(str(pid)) or self.find(pid)) and not one.is_for_visitors:
+        if (one := self.get(str(pid)) or self.find(pid)) and not one.now.is_for_visitors:
             self.apply(one, life.on_doom)
-            await self.wait_for(lambda: one.is_gone or not one.doomed)
+            await self.wait_for(lambda: one.now.is_gone or not one.now.doomed)
         elif pid not in self:
             self.on_end(pid)  # a failed arrival has lost the stand-in
 
@@ -314,43 +321,48 @@ class StandIns(Driver[StandIn]):
     async def make_room(self, pid: int) -> bool:
         """End stand-in `pid` and those below it, if unused; return whether the PID is free."""
         if one := self.get(str(pid)):
-            for below in one.below:
-                await self.make_room(below.pid)
+            for below in _list_below(one):
+                await self.make_room(below.now.pid)
             self.apply(one, life.on_evict)
-            await self.wait_for(lambda: one.is_settled)
+            await self.wait_for(lambda: one.now.is_settled)
         return self.get(str(pid)) is None
 
-    async def prepare(self, pid: int, group: int, session: int) -> StandIn | None:
+    async def prepare(self, pid: int, group: int, session: int) -> Cell[StandIn] | None:
         """Return the stand-in that `replace` may take at once; raises SsiError.
 
         The process's group then exists here. Returns None if other stand-ins need this stand-in.
         """
-        if (one := self.find(pid)) and one.below:
+        if (one := self.find(pid)) and _list_below(one):
             return None
-        if one and not one.leads and group != pid:
+        if one and not one.now.leads and group != pid:
             try:
-                await self._have_group(one, Place(session, group, one.devices))
+                await self._have_group(one, Place(session, group, one.now.devices))
             finally:
                 self.note_start(one)
-        await self.wait_for(lambda: one is None or one.is_gone or not one.starting)
-        if one is None or one.phase is not Phase.LIVES:
+        await self.wait_for(lambda: one is None or one.now.is_gone or not one.now.starting)
+        if one is None or one.now.phase is not Phase.LIVES:
             raise SsiError("its stand-in has ended")
-        return None if one.below else one
+        return None if _list_below(one) else one
 
-    def replace(self, one: StandIn, body: Entry) -> None:
+    def replace(self, one: Cell[StandIn], body: User) -> None:
         """Forget a stand-in that is about to become `body`."""
-        for other in self:
-            if one in other.users:
-                self.hold(other.pid, body)
+        for other in self.cells:
+            if one in other.now.users:
+                self.hold(other.now.pid, body)
         self.apply(one, life.on_end)
 
-    def take_back(self, was: StandIn, children: Mapping[str, int]) -> int:
+    def take_back(self, was: Cell[StandIn], children: Mapping[str, int]) -> int:
         """Enter a stand-in again whose process cannot be restored; return its new socket."""
-        parent = was.parent if was.parent in self else 0
-        one = self.add(StandIn(was.id, was.pid, was.devices, was.leads, parent))
+        parent = was.now.parent if was.now.parent in self else 0
+        one = self.add(StandIn(was.now.id, was.now.pid, was.now.devices, was.now.leads, parent))
         self.hold(parent, one)
         self._tasks.spawn(self._connect(one, children=children))
         return _listen(self._path_of(one)).detach()
+
+
+def _list_below(one: Cell[StandIn]) -> list[Cell[StandIn]]:
+    """Return the stand-ins among the users."""
+    return [user for user in one.now.users if isinstance(user.now, StandIn)]
 
 
 async def _kill_late(start: Awaitable[int]) -> None:

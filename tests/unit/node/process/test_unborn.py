@@ -8,16 +8,21 @@ import pytest
 
 from ssi.node.process.family import Family
 from ssi.node.process.lifecycle.ghost import Ghost, Kind, Phase
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.users import Users
 
 
-@pytest.mark.parametrize(("name", "body"), [("cat", None), ("onnode", SimpleNamespace(runs=True))])
+@pytest.mark.parametrize(
+    ("name", "body"), [("cat", None), ("onnode", Cell(SimpleNamespace(runs=True)))]
+)
 def test_the_record_goes_and_the_process_stays(tmp_path, name, body):
     (tmp_path / name).symlink_to("/bin/cat")
     locator = SimpleNamespace(bodies=SimpleNamespace(find=lambda _: body))
     phases = []
-    ghosts = SimpleNamespace(apply=lambda one, event, **how: phases.append(event(one, **how).phase))
+    ghosts = SimpleNamespace(
+        apply=lambda one, event, **how: phases.append(event(one.now, **how).phase)
+    )
     with subprocess.Popen([tmp_path / name], stdin=subprocess.PIPE) as process:
         unborn = Ghost("a", process.pid, 2, 0, kind=Kind.PLACEHOLDER, users=Users(ended=True))
-        Family._retire(SimpleNamespace(_ghosts=ghosts, locator=locator), unborn)
+        Family._retire(SimpleNamespace(_ghosts=ghosts, locator=locator), Cell(unborn))
     assert phases == [Phase.GONE]

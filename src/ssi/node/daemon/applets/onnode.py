@@ -25,6 +25,7 @@ from ssi.node.process.confinement import find_for_start
 from ssi.node.process.descriptors import MOST, Calm, Descriptor, describe, list_inherited
 from ssi.node.process.family import list_children
 from ssi.node.process.lifecycle.ghost import Ghost, Phase, on_end, on_forget
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.messages import StartBody, StartFailure
 from ssi.node.process.orders import Hello, Order, Report, pack_order, parse_hello, parse_report
 from ssi.node.process.pins import pin_process
@@ -99,11 +100,11 @@ class Onnode:
         hello = parse_hello(data)
         # A ghost that an earlier ssid knew comes back with the same request.
         known = self._ghosts.recognize(request.pid, hello.keeps)
-        if known and not known.starts:
+        if known and not known.now.starts:
             await self._ghosts.attend(known, request, output)
         if hello.keeps:
             return 0  # the ghost's command must not run again
-        node = known.node if known else self._choose(options)
+        node = known.now.node if known else self._choose(options)
         if node == self._cluster.node:
             return _begin_here(request, output, command, pin=options.pin)
         # A porter refuses calls on the descriptors of a ghost that ssid could not announce yet.
@@ -157,7 +158,7 @@ class Onnode:
 
     async def _start(
         self,
-        ghost: Ghost,
+        ghost: Cell[Ghost],
         request: Request,
         pieces: tuple[bytes, list[Piece]],
         fields: Sequence[str],
@@ -172,12 +173,12 @@ class Onnode:
         """
         pid, named = request.pid, request.name == "place"
         parent, group, session, tty = map(int, fields[1:5])
-        if (above := self._stand_ins.find(parent)) and above.is_substitute:
-            parent = above.stands_for
+        if (above := self._stand_ins.find(parent)) and above.now.is_substitute:
+            parent = above.now.stands_for
         status = read_status(pid)
         first, rest = pieces
         start = StartBody(
-            ghost.id,
+            ghost.now.id,
             parse_caller(status),
             parent,
             group,
@@ -196,10 +197,10 @@ class Onnode:
             first,
         )
         if not may_run and (loss := next(self._find_losses(start, status), None)):
-            raise NotStarted(f"the command cannot run on node{ghost.node}: {loss}")
-        while ghost.starts:
+            raise NotStarted(f"the command cannot run on node{ghost.now.node}: {loss}")
+        while ghost.now.starts:
             try:
-                async with self._ics.call(ghost.node, start) as stream:
+                async with self._ics.call(ghost.now.node, start) as stream:
                     may_run = True
                     for part in rest:
                         await stream.send(part)
@@ -207,9 +208,9 @@ class Onnode:
             except NodeLost:
                 continue  # the node's ssid ended: the next ssid knows of a start under way
             except SsiError as error:
-                raise NotStarted(f"node{ghost.node}: {error}", hint=error.hint) from error
+                raise NotStarted(f"node{ghost.now.node}: {error}", hint=error.hint) from error
         if not may_run:
-            raise NotStarted(f"node{ghost.node} was lost")
+            raise NotStarted(f"node{ghost.now.node} was lost")
         return None
 
     def _find_losses(self, start: StartBody, status: Mapping[str, list[str]]) -> Iterator[str]:

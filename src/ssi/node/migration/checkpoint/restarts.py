@@ -54,6 +54,7 @@ from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle import body as life
 from ssi.node.process.lifecycle.body import Body
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.location import Locator
 from ssi.node.process.messages import HoldGhost
 
@@ -77,7 +78,7 @@ class _Restart(Progress):
     caller: Caller
     """The `restart` command, which is to be the parent of the process."""
     directory: Path
-    body: Body | None = None
+    body: Cell[Body] | None = None
     """Set for a process whose PID belongs to another node."""
     stage: enum.IntEnum = dataclasses.field(default=Stage.COMES, kw_only=True)
 
@@ -233,7 +234,7 @@ class Restarts:
         if body is None:
             return
         home = origin_of(restart.pid)
-        request = HoldGhost(body.id, restart.pid, read_caller(restart.pid).uids[0])
+        request = HoldGhost(body.now.id, restart.pid, read_caller(restart.pid).uids[0])
         # A home that is down asks after its return.
         with contextlib.suppress(NodeLost):
             async for _ in self._while_taken(restart.pid):

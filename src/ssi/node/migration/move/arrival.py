@@ -24,6 +24,7 @@ from ssi.node.process.bodies import Bodies
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.ghost import Ghost
 from ssi.node.process.lifecycle.standin import StandIn
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.userland.launcher import Program
 
 logger = logging.getLogger(__name__)
@@ -54,9 +55,9 @@ class Stage(enum.IntEnum):
 class Stood:
     """The local ghost or stand-in that is to become the arriving process."""
 
-    ghost: Ghost | None = None
+    ghost: Cell[Ghost] | None = None
     """A ghost, remnant or placeholder in its earlier state, to which a failed restore returns."""
-    stand_in: StandIn | None = None
+    stand_in: Cell[StandIn] | None = None
     kept: dict[int, int] = dataclasses.field(default_factory=dict)
     """Duplicates of the ghost's descriptors."""
     called: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
@@ -64,7 +65,7 @@ class Stood:
 
     def has(self, file: File) -> bool:
         """Return whether `kept` has a duplicate of the descriptor to which `file` leads."""
-        return self.ghost is not None and file.is_of(self.ghost) and file.fd in self.kept
+        return self.ghost is not None and file.is_of(self.ghost.now) and file.fd in self.kept
 
     def close(self) -> None:
         for fd in self.kept.values():
@@ -83,7 +84,7 @@ class Arrival(Progress):
     stage: enum.IntEnum = dataclasses.field(default=Stage.COMES, kw_only=True)
     lazy: bool = False
     """A pager fetches the memory of the process."""
-    body: Body | None = None
+    body: Cell[Body] | None = None
     """None for a process that comes home."""
     stood: Stood | None = None
     given_up: bool = False

@@ -49,6 +49,7 @@ from ssi.node.process.family import Family, list_children
 from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.lifecycle.body import Body, on_drop
 from ssi.node.process.lifecycle.ghost import Kind
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.userland.launcher import LEADS, Program
 
 logger = logging.getLogger(__name__)
@@ -112,7 +113,7 @@ class Arrivals:
                 lost.append(directory)
                 continue
             body = self._bodies.get(arrival.spec.ghost)
-            arrival.body = body if body and body.is_new else None
+            arrival.body = body if body and body.now.is_new else None
             self._add(arrival)
         # A held process may continue, and leave `all`, while another body is ended.
         held = [arrival.body for arrival in self._reception.all.values()]
@@ -208,7 +209,7 @@ class Arrivals:
     async def _receive(self, request: messages.Arrive, call: Call, directory: Path) -> Spec:
         """Receive images and pages into a directory; return the process's description."""
         mode, ghost = request.mode, self._ghosts.find(request.pid)
-        takes_place = ghost is not None and ghost.kind == Kind.PLACEHOLDER
+        takes_place = ghost is not None and ghost.now.kind == Kind.PLACEHOLDER
         try:
             with landing.Landing(self._locator.node, call.node) as place:
                 await call.send(messages.Expected(place.describe(), takes_place))
@@ -245,27 +246,27 @@ class Arrivals:
             program = await self._find_place(arrival, body)
             with criu.opened(arrival.directory) as (fds, numbers):
                 await self._bodies.run_program(body, program, dict(zip(numbers, fds, strict=True)))
-            if body.pid != arrival.pid:
+            if body.now.pid != arrival.pid:
                 raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
             await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
         except (OSError, SsiError) as error:
             raise criu.CannotMove(f"the process cannot be restored: {error}") from error
 
-    async def _find_place(self, arrival: Arrival, body: Body) -> Program:
+    async def _find_place(self, arrival: Arrival, body: Cell[Body]) -> Program:
         """Have the stand-in that is the parent; return the program that becomes the process."""
         spec = arrival.spec
         leads = spec.session == spec.pid
         group = LEADS if spec.group == spec.pid else spec.group
         parents = [spec.parent, *spec.ancestors]
         above = await self._bodies.place(body, parents, spec.session, group, leads=leads)
-        if leads or above.is_for_visitors:
+        if leads or above.now.is_for_visitors:
             rewrite.take_place(arrival.directory, spec.pid, spec.pid)
             return dataclasses.replace(arrival.program, session=True, group=LEADS)
-        if group != LEADS and session_of(above.pid) != spec.session:
+        if group != LEADS and session_of(above.now.pid) != spec.session:
             # A stand-in keeps the session for which it was made, and the group is not there.
-            group = group_of(above.pid)
+            group = group_of(above.now.pid)
         rewrite.take_place(
-            arrival.directory, spec.pid if group == LEADS else group, session_of(above.pid)
+            arrival.directory, spec.pid if group == LEADS else group, session_of(above.now.pid)
         )
         return dataclasses.replace(arrival.program, session=False, group=group)
 
@@ -317,10 +318,10 @@ class Arrivals:
         self._pagers.kill(move)
         await asyncio.to_thread(end_takers, move)
 
-    async def _end_body(self, body: Body) -> None:
+    async def _end_body(self, body: Cell[Body]) -> None:
         """Kill and drop a body that will not run here."""
-        if body.pid and body.status is None:
-            kill(body.pid)
+        if body.now.pid and body.now.status is None:
+            kill(body.now.pid)
             await self._bodies.wait_end(body)
         self._bodies.apply(body, on_drop)
 

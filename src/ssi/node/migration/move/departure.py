@@ -21,6 +21,7 @@ from ssi.node.process.bodies import Bodies
 from ssi.node.process.family import Child
 from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.ghost import Kind
+from ssi.node.process.lifecycle.table import Cell
 
 RECORD = "record"
 """A file beside the images: the state for the next ssid, from when the target is asked."""
@@ -59,7 +60,7 @@ class Departure(Progress):
 
     dump: Dump
     target: int
-    body: Body | None
+    body: Cell[Body] | None
     """The process as a body of this node; None for a process at home."""
     keeper: str = dataclasses.field(default_factory=lambda: secrets.token_hex(8))
     """The id of the ghost that the process becomes here, unless the process is killed."""
@@ -88,12 +89,12 @@ class Departure(Progress):
 
     @property
     def ghost(self) -> str:
-        return self.body.id if self.body else self.keeper
+        return self.body.now.id if self.body else self.keeper
 
     @property
     def goes_home(self) -> bool:
         """Whether the ghost of the process is on the target."""
-        return self.body is not None and self.body.home == self.target
+        return self.body is not None and self.body.now.home == self.target
 
     @property
     def continues(self) -> bool:
@@ -109,7 +110,7 @@ class Departure(Progress):
             "criu": self.dump.criu,
             "keeper": self.keeper,
             "takes_place": self.takes_place,
-            "body": self.body.id if self.body else "",
+            "body": self.body.now.id if self.body else "",
             "plan": self.plan,
             "course": self.course.resumed,
         }

@@ -367,7 +367,7 @@ class Departures:
             elif not self._dumps.has(directory):
                 self._tasks.spawn(_remove(directory))
         moving = [departure.body for departure in self._all.values()]
-        for body in set(self._bodies).difference(moving):
+        for body in set(self._bodies.cells).difference(moving):
             self._bodies.apply(body, on_freeze, leaves=False)
         self._ready.set()
 

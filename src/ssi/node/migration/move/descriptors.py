@@ -39,6 +39,7 @@ from ssi.node.process.descriptors import describe_one, find_sharers, flags_of, i
 from ssi.node.process.device import PATH, Device, duplicated, duplicated_socket
 from ssi.node.process.jobcontrol import list_people
 from ssi.node.process.lifecycle.body import Body, Phase
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.location import Locator
 from ssi.node.process.pipes import read_pipe
 
@@ -59,7 +60,7 @@ class Sorted:
     """The kept descriptors that are sockets."""
     files: list[File] = dataclasses.field(default_factory=list)
     """The files that the plugin is to open on the target."""
-    owners: dict[str, Body] = dataclasses.field(default_factory=dict)
+    owners: dict[str, Cell[Body]] = dataclasses.field(default_factory=dict)
     """The remnants on other nodes whose descriptors the process uses, by their ids."""
 
 
@@ -72,7 +73,12 @@ class Files:
         self.relays = relays
 
     async def sort(
-        self, pid: int, body: Body | None, directory: Path, keeper: str, shared: Collection[int]
+        self,
+        pid: int,
+        body: Cell[Body] | None,
+        directory: Path,
+        keeper: str,
+        shared: Collection[int],
     ) -> Sorted:
         """Sort the descriptors of a process, and rewrite its images in `directory` to match.
 
@@ -111,7 +117,9 @@ class Files:
         rewrite.make_external(directory, entries)
         return found
 
-    async def _describe_file(self, pid: int, body: Body | None, fd: int, found: Sorted) -> Message:
+    async def _describe_file(
+        self, pid: int, body: Cell[Body] | None, fd: int, found: Sorted
+    ) -> Message:
         """Return the fields of File for a shared file, with the ghost that performs its flock()."""
         one = await asyncio.to_thread(describe_one, pid, fd, flags_of(pid, fd))
         if not one.position:
@@ -127,7 +135,7 @@ class Files:
         return {**owner, "opened": one}
 
     async def _describe_handle(
-        self, pid: int, body: Body | None, fd: int, found: Sorted
+        self, pid: int, body: Cell[Body] | None, fd: int, found: Sorted
     ) -> Message:
         """Return the fields of File that say where a descriptor of a device leads."""
         try:
@@ -142,7 +150,7 @@ class Files:
         return self._find_owner(handle, body, found)
 
     async def _describe_half(
-        self, pid: int, body: Body | None, fd: int, found: Sorted, path: Path
+        self, pid: int, body: Cell[Body] | None, fd: int, found: Sorted, path: Path
     ) -> Message:
         """Return where the far end of a socket is, and write the socket's state to `path`."""
         with duplicated_socket(pid, fd) as near:
@@ -159,21 +167,21 @@ class Files:
                 raise CannotMove(f"its descriptor {fd}: {error.strerror}") from error
         return owner
 
-    def _find_owner(self, handle: int, body: Body | None, found: Sorted) -> Message:
+    def _find_owner(self, handle: int, body: Cell[Body] | None, found: Sorted) -> Message:
         """Return the owner of a handle's object; nothing if the descriptor stays here."""
         try:
             owner, theirs = self._locator.bodies.of(handle)
         except OSError:
             # The handle leads nowhere, on the target as here.
             return {"fd": handle & FD_MASK, "node": 0, "ghost": ""}
-        if owner.phase is Phase.LINK:
-            found.owners[owner.id] = owner
+        if owner.now.phase is Phase.LINK:
+            found.owners[owner.now.id] = owner
         elif owner is not body:
             # The handle belongs to another body, such as a parent that forked the process here.
             return {}
-        return {"fd": theirs, "node": owner.home, "ghost": owner.id}
+        return {"fd": theirs, "node": owner.now.home, "ghost": owner.now.id}
 
-    async def list_left(self, pid: int, owner: Body) -> list[int]:
+    async def list_left(self, pid: int, owner: Cell[Body]) -> list[int]:
         """Return the descriptors of `owner` that local processes other than `pid` have open."""
         found = set()
         others = set(list_people()) - self._locator.hidden - {pid}

@@ -106,7 +106,7 @@ class Handover:
         departure.children = self._family.list_children(pid)
         found = await self._files.sort(pid, body, directory, departure.keeper, departure.shared)
         there = [body] if body and departure.goes_home else list(found.owners.values())
-        owner = next((one for one in there if one.home == departure.target), None)
+        owner = next((one for one in there if one.now.home == departure.target), None)
         left = await self._files.list_left(pid, owner) if owner else []
         clocks = await asyncio.to_thread(rewrite.free_process, pid, directory)
         if departure.dump.mode == TransferMode.LATER:
@@ -118,15 +118,15 @@ class Handover:
         parent = self._parent_of(departure)
         return Spec(
             pid,
-            body.home if body else self._locator.node,
+            body.now.home if body else self._locator.node,
             departure.ghost,
             parent,
             list_ancestors(parent, session),
             group,
             session,
-            body.tty if body else tty,
+            body.now.tty if body else tty,
             self._locator.stand_ins.devices_of(pid),
-            bool(body and body.pinned),
+            bool(body and body.now.pinned),
             found.files,
             departure.children,
             list_locks(pid),
@@ -144,16 +144,16 @@ class Handover:
             parent = parent_of(departure.pid)
             if origin_of(parent) and not self._locator.only_holds_pid(parent):
                 kind = Kind.PLACEHOLDER
-        owners = [(owner.home, owner.id) for owner in found.owners.values()]
+        owners = [(owner.now.home, owner.now.id) for owner in found.owners.values()]
         return Plan(kind, found.kept, found.halves, owners)
 
     def _parent_of(self, departure: Departure) -> int:
         """Return the parent of the process; 0 if neither the parent nor its stand-in is here."""
         parent = parent_of(departure.pid)
         above = self._locator.stand_ins.find(parent)
-        if above and above.is_substitute:
-            return above.stands_for
-        is_visitor = above is None or above.is_for_visitors
+        if above and above.now.is_substitute:
+            return above.now.stands_for
+        is_visitor = above is None or above.now.is_for_visitors
         is_nobodys = departure.body and is_visitor and departure.plan.kind != Kind.PLACEHOLDER
         return 0 if is_nobodys else parent
 
@@ -232,9 +232,11 @@ class Handover:
         body, is_lost = departure.body, False
         # The ghost may have taken the first request, whose answer is lost, and ended since.
         is_in_doubt = departure.course.is_redirected and self._rpc.has_repeated
-        if body and (departure.goes_home or (is_in_doubt and self._rpc.is_up(body.home))):
+        if body and (departure.goes_home or (is_in_doubt and self._rpc.is_up(body.now.home))):
             with contextlib.suppress(NodeLost):  # then the ghost's fate is unknown
-                is_lost = await self._rpc.ask(body.home, FindBody(body.id)) != self._locator.node
+                is_lost = (
+                    await self._rpc.ask(body.now.home, FindBody(body.now.id)) != self._locator.node
+                )
         if departure.takes_place and not is_lost:
             is_lost = (await self._ask_target(departure)).given_up
         if is_lost:
@@ -250,14 +252,14 @@ class Handover:
     def check_parent(self, departure: Departure) -> None:
         """Raise CannotMove if no node would report the end of the moved process to its parent."""
         body = departure.body
-        if body and not body.home and self._family.needs_ghost(departure.pid, departure.target):
+        if body and not body.now.home and self._family.needs_ghost(departure.pid, departure.target):
             reason = "its home is down, and so the process can only follow its parent"
             raise CannotMove(reason, number=errno.EHOSTDOWN)
 
     def check_home(self, departure: Departure) -> None:
         """Raise CannotMove if a booting home, which asks each node once, could miss its process."""
         body, home, rpc = departure.body, origin_of(departure.pid), self._rpc
-        if body and not body.home and rpc.is_coming(home) and not rpc.is_leaving:
+        if body and not body.now.home and rpc.is_coming(home) and not rpc.is_leaving:
             raise CannotMove(f"its home, node{home}, is booting; try again", number=errno.EAGAIN)
 
     async def _hold(self, departure: Departure) -> None:
@@ -265,17 +267,17 @@ class Handover:
             await departure.dump.hold()
             await self._bodies.report_groups()
             # The ghost takes no report of this node once it names the target.
-            await self._bodies.wait_for(lambda: not body.reported or body.is_gone)
+            await self._bodies.wait_for(lambda: not body.now.reported or body.now.is_gone)
             self.check_parent(departure)
             if departure.plan.kind != Kind.PLACEHOLDER:
-                await self._family.pass_home(departure.pid, body.home)
+                await self._family.pass_home(departure.pid, body.now.home)
 
     async def _redirect(self, departure: Departure) -> None:
         pid, body, plan, target = departure.pid, departure.body, departure.plan, departure.target
         is_named = False
         if body and not departure.goes_home:
             with contextlib.suppress(NodeLost):
-                is_named = await self._notify_ghost(departure, body.home, body.id, target)
+                is_named = await self._notify_ghost(departure, body.now.home, body.now.id, target)
                 if not is_named:
                     raise CannotMove("the process or its target node has been killed")
         # Once the ghost names the target, there is no way back.
@@ -283,7 +285,7 @@ class Handover:
             raise NodeLost(f"node{target} was lost")
         if plan.kind and not self._ghosts.get(departure.keeper):
             # A placeholder's parent hears of the process from its home, if that is another node.
-            below = body.home if body and plan.kind == Kind.PLACEHOLDER else 0
+            below = body.now.home if body and plan.kind == Kind.PLACEHOLDER else 0
             users = Users(ended=not plan.kept and plan.kind != Kind.GHOST)
             ghost = Ghost(
                 departure.keeper,
@@ -315,7 +317,7 @@ class Handover:
     async def _commit(self, departure: Departure) -> None:
         refuse_descriptors(departure.pid, departure.plan.halves)
         if (body := departure.body) and not departure.plan.kind:
-            await self._bodies.wait_for(lambda: body.phase is not Phase.LEFT)
+            await self._bodies.wait_for(lambda: body.now.phase is not Phase.LEFT)
         self._family.leave(departure.pid)
         self._family.follow(departure.pid, departure.children)
         faults.hit("departure-done", departure.dump.criu.pid)

@@ -34,6 +34,7 @@ from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import Phase, on_drop
 from ssi.node.process.lifecycle.ghost import Ghost, Kind
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.location import Locator
 from ssi.node.process.waking import is_stopped
 from ssi.node.userland.launcher import STAYS
@@ -84,36 +85,36 @@ class Standing:
 
     # -- a ghost, a remnant or a placeholder -----------------------------------------------------
 
-    async def restore(self, arrival: Arrival, ghost: Ghost) -> None:
+    async def restore(self, arrival: Arrival, ghost: Cell[Ghost]) -> None:
         """Turn a ghost into the held process, or back on failure; raises CannotMove."""
         spec = arrival.spec
-        if ghost.kind == Kind.GHOST and ghost.id != spec.ghost:
+        if ghost.now.kind == Kind.GHOST and ghost.now.id != spec.ghost:
             raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
         try:
-            lost = find_lost(ghost.pid)
+            lost = find_lost(ghost.now.pid)
         except ProcessLookupError as error:
             raise criu.CannotMove("its ghost has been killed") from error
         if lost:
             raise criu.CannotMove(f"the process has dropped {lost}, and so cannot come home")
-        rewrite.take_place(arrival.directory, group_of(ghost.pid), session_of(ghost.pid))
-        was, was_stopped = life.make_again(ghost), is_stopped(ghost.pid)
+        rewrite.take_place(arrival.directory, group_of(ghost.now.pid), session_of(ghost.now.pid))
+        was, was_stopped = Cell(life.make_again(ghost.now)), is_stopped(ghost.now.pid)
         arrival.stood = stood = Stood(was)
-        stander = Watched(ghost.pid)
+        stander = Watched(ghost.now.pid)
         try:
             self._ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, spec.left)
             # A ghost that only holds the PID since this node's reboot has lost its descriptors.
-            if not ghost.held:
+            if not ghost.now.held:
                 _duplicate(stood, spec.files, ghost, stander)
             arrival.give_up()
-            if ghost.kind != Kind.GHOST:
+            if ghost.now.kind != Kind.GHOST:
                 arrival.body = self._bodies.expect_in_place(
-                    arrival.make_body(self._bodies), ghost.pid
+                    arrival.make_body(self._bodies), ghost.now.pid
                 )
             if was_stopped and not _arrives_stopped(arrival):
-                self._ghosts.resume([ghost.pid])
+                self._ghosts.resume([ghost.now.pid])
             await self._ghosts.send_home(ghost, arrival.move)
             stood.called.set()
-            faults.hit("arrival-called", ghost.pid)
+            faults.hit("arrival-called", ghost.now.pid)
             await arrival.wait_ready(stander.ended.wait(), self._locks)
         except (OSError, SsiError) as error:
             await _await_failure(arrival, stander)
@@ -127,9 +128,9 @@ class Standing:
             stood.called.set()
             stander.close()
 
-    async def _wait_back(self, ghost: Ghost, *, stopped: bool) -> None:
+    async def _wait_back(self, ghost: Cell[Ghost], *, stopped: bool) -> None:
         """Wait until the process is a ghost again; stop the ghost if `stopped`."""
-        await self._ghosts.wait_for(lambda: ghost.is_settled)
+        await self._ghosts.wait_for(lambda: ghost.now.is_settled)
         if stopped:
             self._ghosts.apply(ghost, life.on_status, STOPPED)
             await self._ghosts.follow_change(ghost)
@@ -165,7 +166,7 @@ class Standing:
         for file in arrival.spec.files:
             if file.relay and stood.has(file):
                 pass_descriptors(stood.kept[file.fd], passes=False)
-        return make_ghost(ghost.node, stood.kept)
+        return make_ghost(ghost.now.node, stood.kept)
 
     # -- a stand-in ------------------------------------------------------------------------------
 
@@ -185,7 +186,7 @@ class Standing:
         )
         arrival.give_up()
         arrival.stood = Stood(stand_in=stand_in)
-        joins = not stand_in.leads and group != pid and session_of(pid) == session
+        joins = not stand_in.now.leads and group != pid and session_of(pid) == session
         rewrite.take_place(arrival.directory, group if joins else group_of(pid), session_of(pid))
         program = dataclasses.replace(
             arrival.program,
@@ -201,8 +202,8 @@ class Standing:
             await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
         except (OSError, SsiError) as error:
             await _await_failure(arrival, stander)
-            if arrival.stage == Stage.BACK and (again := stand_ins.get(stand_in.id)):
-                await stand_ins.wait_for(lambda: again.is_settled)
+            if arrival.stage == Stage.BACK and (again := stand_ins.get(stand_in.now.id)):
+                await stand_ins.wait_for(lambda: again.now.is_settled)
             raise criu.CannotMove(f"the process cannot be restored: {error}") from error
         finally:
             stander.close()
@@ -223,10 +224,10 @@ async def _await_failure(arrival: Arrival, stander: Watched) -> None:
         await wait_at_most(BACK_S, wait_first([arrival.wait(Stage.BACK), stander.ended.wait()]))
 
 
-def _duplicate(stood: Stood, files: Collection[File], ghost: Ghost, stander: Watched) -> None:
+def _duplicate(stood: Stood, files: Collection[File], ghost: Cell[Ghost], stander: Watched) -> None:
     """Duplicate the ghost's descriptors that this or other processes use; raises OSError."""
-    wanted = {one.fd for one in files if one.is_of(ghost)}
-    for fd in wanted | ghost.users.kept:
+    wanted = {one.fd for one in files if one.is_of(ghost.now)}
+    for fd in wanted | ghost.now.users.kept:
         try:
             stood.kept[fd] = stander.take(fd)
         except OSError:

@@ -123,7 +123,7 @@ class Obstacles:
         """
         body = self._locator.bodies.find(pid)
         pinned = []
-        if to_leave and (command := BY_ONNODE if body and body.pinned else find_pin(pid)):
+        if to_leave and (command := BY_ONNODE if body and body.now.pinned else find_pin(pid)):
             pinned.append(f"the process is pinned ({command})")
         if to_leave and (obstacle := marks.find_obstacle(pid)):
             pinned.append(obstacle)

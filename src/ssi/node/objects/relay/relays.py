@@ -23,6 +23,7 @@ from ssi.node.porter.frames import Frame, Kind, Operation, Type
 from ssi.node.porter.porter import Porter, ServedEnd
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.lifecycle.body import Body
+from ssi.node.process.lifecycle.table import Cell
 
 _ABOUT = struct.Struct("=QQI32s")
 
@@ -152,7 +153,7 @@ class Relays:
             if relay.state != RelayState.RUNS and relay.move not in moves:
                 self._finish(relay, continues=relay.state != RelayState.RESTS)
 
-    def list_used(self, owner: Body) -> set[int]:
+    def list_used(self, owner: Cell[Body]) -> set[int]:
         """Return the descriptors of `owner` that running relays use."""
         found = set()
         for relay in self._relays.values():

@@ -9,13 +9,16 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass, replace
-from typing import Self
+from typing import Any, Self
 
 from ssi.node.process.lifecycle.effects import Do, Poll
-from ssi.node.process.lifecycle.table import Boots, Entry
+from ssi.node.process.lifecycle.table import Boots, Cell, Entry
 
 LINGER_S = 30.0
 VISITORS = "visitors."
+
+User = Cell[Any]
+"""The cell of a body or of a stand-in."""
 
 
 class Phase(enum.Enum):
@@ -47,9 +50,9 @@ class StandIn(Entry):
     """The stand-in above; 0 for none."""
 
     phase: Phase = Phase.STARTING
-    users: frozenset[Entry] = frozenset()
+    users: frozenset[User] = frozenset()
     """The bodies and stand-ins that are forked from this stand-in, or join its group."""
-    starting: frozenset[Entry] = frozenset()
+    starting: frozenset[User] = frozenset()
     """The users that have no process yet."""
     doomed: bool = False
     """The process with this PID has ended."""
@@ -87,11 +90,6 @@ class StandIn(Entry):
         """The stand-in's key in its parent."""
         return f"standin.{self.id}"
 
-    @property
-    def below(self) -> list[StandIn]:
-        """The stand-ins among the users."""
-        return [user for user in self.users if isinstance(user, StandIn)]
-
     def advance(self, _: Boots | None) -> Self:
         if self.phase is not Phase.LIVES or self.is_for_visitors:
             return self
@@ -114,13 +112,13 @@ def on_connect(one: StandIn, pid: int) -> StandIn:
     return replace(one, pid=one.pid or pid, phase=Phase.LIVES)
 
 
-def on_use(one: StandIn, user: Entry, *, starts: bool) -> StandIn:
+def on_use(one: StandIn, user: User, *, starts: bool) -> StandIn:
     """A body or stand-in needs this stand-in; `starts` if the user has no process yet."""
     starting = one.starting | {user} if starts else one.starting - {user}
     return replace(one, users=one.users | {user}, starting=starting, linger=None)
 
 
-def on_leave(one: StandIn, user: Entry) -> StandIn:
+def on_leave(one: StandIn, user: User) -> StandIn:
     """A user has ended, or has not been started."""
     return replace(one, users=one.users - {user}, starting=one.starting - {user})
 

@@ -81,64 +81,85 @@ def step(record: R, event: Callable[[R], R], boots: Boots | None) -> tuple[R, li
     return dataclasses.replace(after, effects=()), effects
 
 
-class Table(Generic[R]):
-    """The records of one kind. A record keeps its identity, so that its holders see each change.
+class Cell(Generic[R]):
+    """A place in the table, for those who follow a process. Only the table replaces `now`."""
 
-    A record and the indexes have changed before the first effect of an event is carried out.
+    __cells__ = ("now",)
+
+    def __init__(self, record: R) -> None:
+        self.now = record
+
+
+class Table(Generic[R]):
+    """The records of one kind. No record changes: an event puts a new record into its cell.
+
+    A cell and the indexes have changed before the first effect of an event is carried out.
     Effects are carried out in order, never one within another. A record that is gone stays so.
     """
 
-    def __init__(self, carry_out: Callable[[R, Effect], None]) -> None:
+    def __init__(self, carry_out: Callable[[Cell[R], Effect], None]) -> None:
         self._carry_out = carry_out
-        self._by_id: dict[str, R] = {}
-        self._by_pid: dict[int, R] = {}
-        self._due: collections.deque[tuple[R, Effect]] = collections.deque()
+        self._by_id: dict[str, Cell[R]] = {}
+        self._by_pid: dict[int, Cell[R]] = {}
+        self._due: collections.deque[tuple[Cell[R], Effect]] = collections.deque()
         self._is_busy = False
         self.boots: Boots | None = None
 
     def __iter__(self) -> Iterator[R]:
-        return iter(list(self._by_id.values()))
+        """Yield the records of this moment."""
+        return (cell.now for cell in self.cells)
 
-    def get(self, key: str) -> R | None:
-        """Return the record with that ID."""
+    @property
+    def cells(self) -> list[Cell[R]]:
+        return list(self._by_id.values())
+
+    def get(self, key: str) -> Cell[R] | None:
+        """Return the cell with that ID."""
         return self._by_id.get(key)
 
-    def find(self, pid: int) -> R | None:
-        """Return the record that has that PID at present."""
+    def find(self, pid: int) -> Cell[R] | None:
+        """Return the cell that has that PID at present."""
         return self._by_pid.get(pid)
 
-    def load(self, record: R) -> None:
-        """Enter a record that the previous ssid has saved."""
-        self._by_id[record.id] = record
-        if record.found_by:
-            self._by_pid[record.found_by] = record
+    def _index(self, cell: Cell[R]) -> None:
+        self._by_id[cell.now.id] = cell
+        if cell.now.found_by:
+            self._by_pid[cell.now.found_by] = cell
 
-    def add(self, record: R) -> R:
+    def add(self, record: R) -> Cell[R]:
         """Enter and save a new record."""
-        self.apply(record, lambda new: dataclasses.replace(new, effects=(Do.SAVE, *new.effects)))
-        return record
+        cell = Cell(record)
+        self._enter(cell)
+        return cell
+
+    def _enter(self, cell: Cell[R]) -> None:
+        self.apply(cell, lambda new: dataclasses.replace(new, effects=(Do.SAVE, *new.effects)))
 
     def see(self, boots: Boots) -> None:
         """Take a new view."""
         if boots != self.boots:
             self.boots = boots
-            for record in self:
-                self.apply(record, lambda same: same)
+            for cell in self.cells:
+                self.apply(cell, lambda same: same)
 
     def apply(
-        self, record: R, event: Callable[Concatenate[R, P], R], *args: P.args, **kwargs: P.kwargs
+        self,
+        cell: Cell[R],
+        event: Callable[Concatenate[R, P], R],
+        *args: P.args,
+        **kwargs: P.kwargs,
     ) -> None:
-        """Change a record, and carry out the effects."""
-        if record.is_gone:
+        """Replace a cell's record, and carry out the effects."""
+        before = cell.now
+        if before.is_gone:
             return
-        after, effects = step(record, lambda one: event(one, *args, **kwargs), self.boots)
-        self._by_id.pop(record.id, None)
-        if self._by_pid.get(record.found_by) is record:
-            del self._by_pid[record.found_by]
-        vars(record).update(vars(after))
-        if not record.is_gone:
-            self.load(record)
-        self._due.extend((record, effect) for effect in effects)
+        cell.now, effects = step(before, lambda one: event(one, *args, **kwargs), self.boots)
+        self._by_id.pop(before.id, None)
+        if self._by_pid.get(before.found_by) is cell:
+            del self._by_pid[before.found_by]
+        if not cell.now.is_gone:
+            self._index(cell)
+        self._due.extend((cell, effect) for effect in effects)
         # An effect may have its result at once, whose effects then wait for their turn.
         if not self._is_busy:
             self._is_busy = True

@@ -155,7 +155,7 @@ class Leveller:
 
     def _is_away(self, pid: int) -> bool:
         ghost = self._space.ghosts.find(pid)
-        return ghost is not None and not ghost.over
+        return ghost is not None and not ghost.now.over
 
     async def _watch(self) -> None:
         while True:
@@ -249,7 +249,7 @@ class Leveller:
         unless its own ghost is there. The parent here may be a body, a remnant or a stand-in.
         """
         body = self._space.locator.bodies.find(move.job.pid)
-        goes_home = body is not None and body.home == move.node
+        goes_home = body is not None and body.now.home == move.node
         return origin_of(parent_of(move.job.pid)) == move.node and not goes_home
 
     async def _may_move(self, pid: int) -> bool:

@@ -7,11 +7,12 @@ import pytest
 
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.handover import Handover
+from ssi.node.process.lifecycle.table import Cell
 
 
 def check(*, booting, home=0, is_leaving=False):
     rpc = SimpleNamespace(is_coming=lambda node: node == booting, is_leaving=is_leaving)
-    departure = SimpleNamespace(pid=40000, body=SimpleNamespace(home=home))
+    departure = SimpleNamespace(pid=40000, body=Cell(SimpleNamespace(home=home)))
     Handover.check_home(SimpleNamespace(_rpc=rpc), departure)
 
 

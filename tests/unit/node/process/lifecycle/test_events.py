@@ -23,12 +23,12 @@ class Recorded(Table):
         self.effects = []
         super().__init__(lambda _, effect: self.effects.append(effect))
         self.see(BOOTS)
-        self.record = self.add(record)
+        self.cell = self.add(record)
 
     def take(self, event, *args, **kwargs):
         """Return the effects of an event."""
         self.effects.clear()
-        self.apply(self.record, event, *args, **kwargs)
+        self.apply(self.cell, event, *args, **kwargs)
         return list(self.effects)
 
     def tell(self, event, *args):
@@ -44,6 +44,13 @@ def connect(**fields):
     return table
 
 
+def test_an_event_leaves_the_former_record_as_it_was():
+    table = connect()
+    before = table.cell.now
+    table.take(ghost.on_status, EXITED)
+    assert (before.status, table.cell.now.status) == (None, EXITED)
+
+
 def test_the_close_of_its_only_descriptor_does_not_end_a_ghost():
     assert connect(adopted=True).tell(ghost.on_close, 2, 64) == [Tell(Order.CLOSE, 64)]
 
@@ -55,7 +62,7 @@ def test_a_fork_keeps_descriptors_until_their_last_user_has_ended():
         Tell(Order.STATE, value=EXITED, size=1)
     ]
     table.take(ghost.on_fork, PID + 1, 2)
-    assert (table.find(PID), table.find(PID + 1)) == (None, table.record)
+    assert (table.find(PID), table.find(PID + 1)) == (None, table.cell)
     assert not table.tell(ghost.on_body_change, 2, report, 0)
     assert not table.tell(ghost.on_users_end, 2)
     table.see({1: "a", 2: "b"})
@@ -105,14 +112,14 @@ def test_a_failed_return_leaves_the_children_their_descriptors():
     table = Recorded(body.Body("id", 1, 1, body.Phase.OVER, handles={1: 1}))
     table.take(body.on_return, body.Body("id", 1, 2, body.Phase.ARRIVING))
     table.take(body.on_drop)
-    assert (table.get("id"), table.record.serial) == (table.record, 1)
+    assert (table.get("id"), table.cell.now.serial) == (table.cell, 1)
     assert table.ask(body.on_close, 1) == [Send(1, messages.DescriptorClosed("id", 1))]
 
 
 def test_a_group_that_its_home_has_forgotten_is_reported_again():
     """The home's question overtakes its answer, while the group has no member."""
     table = Recorded(peer.Peer("1"))
-    listings = table.record.listings
+    listings = table.cell.now.listings
     table.take(peer.on_list, [])
     table.take(peer.on_reported, [PID], listings)
-    assert not table.record.reported
+    assert not table.cell.now.reported
