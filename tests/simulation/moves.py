@@ -23,7 +23,7 @@ from ssi.node.migration.move.departure import RECORD, Departure, Plan, Stage
 from ssi.node.migration.move.handover import Handover
 from ssi.node.migration.move.protocol import Course, TargetStep
 from ssi.node.migration.move.reception import Reception
-from ssi.node.process.lifecycle.body import Phase, on_drop, on_freeze
+from ssi.node.process.lifecycle.body import Phase, on_drop, on_freeze, on_move_end
 from ssi.node.process.lifecycle.ghost import Kind
 from ssi.node.process.lifecycle.table import Cell, Entry
 from ssi.node.process.standins import Place
@@ -146,7 +146,7 @@ class Moves:
             node.dump = None
         for body in bodies.cells:
             if not (departure and departure.body is body):
-                bodies.apply(body, on_freeze, leaves=False)
+                bodies.apply(body, on_move_end)
         self._ready.set()
 
     # -- the source ------------------------------------------------------------------------------
@@ -165,7 +165,7 @@ class Moves:
         departure = Departure(dump, target, body, plan=Plan("" if body else Kind.GHOST))
         self._departures[departure.move] = departure
         if body:
-            self._bodies.apply(body, on_freeze, leaves=True)
+            self._bodies.apply(body, on_freeze)
         request = Restore(
             departure.move,
             departure.ghost,
@@ -190,7 +190,7 @@ class Moves:
         self._world.moved += departure.continues
         del self._departures[departure.move]
         if departure.body:
-            self._bodies.apply(departure.body, on_freeze, leaves=False)
+            self._bodies.apply(departure.body, on_move_end)
         departure.reach(Stage.LEFT if departure.continues else Stage.STAYED)
         await self._locator.notify_move(PID)
 

@@ -45,7 +45,7 @@ from ssi.node.process.family import Family, list_children
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import NOBODY, Reply
 from ssi.node.process.jobcontrol import parent_of
-from ssi.node.process.lifecycle.body import on_freeze
+from ssi.node.process.lifecycle.body import on_freeze, on_move_end
 from ssi.node.process.messages import ChildLeft
 
 logger = logging.getLogger(__name__)
@@ -218,7 +218,7 @@ class Departures:
     def _end(self, departure: Departure) -> None:
         del self._all[departure.move]
         if departure.body:
-            self._bodies.apply(departure.body, on_freeze, leaves=False)
+            self._bodies.apply(departure.body, on_move_end)
         self._tasks.spawn(self._files.relays.settle(departure.move, left=departure.continues))
         departure.reach(Stage.LEFT if departure.continues else Stage.STAYED)
 
@@ -331,7 +331,7 @@ class Departures:
         """
         pid = departure.pid
         if departure.body and not departure.dump.is_decided:
-            self._bodies.apply(departure.body, on_freeze, leaves=True)
+            self._bodies.apply(departure.body, on_freeze)
             # From now on the parent's arrival waits for this move (Arrivals._wait_children).
             if parent_of(pid) in self._locator.arriving:
                 raise Changed("its parent is being moved already", number=errno.EALREADY)
@@ -368,7 +368,7 @@ class Departures:
                 self._tasks.spawn(_remove(directory))
         moving = [departure.body for departure in self._all.values()]
         for body in set(self._bodies.cells).difference(moving):
-            self._bodies.apply(body, on_freeze, leaves=False)
+            self._bodies.apply(body, on_move_end)
         self._ready.set()
 
     async def _finish(self, departure: Departure) -> None:

@@ -35,7 +35,7 @@ from ssi.node.objects.notices import NoticesMissed
 from ssi.node.process.family import Family
 from ssi.node.process.jobcontrol import list_ancestors, parent_of
 from ssi.node.process.lifecycle.body import Phase, on_leave
-from ssi.node.process.lifecycle.ghost import Ghost, Kind, on_forget
+from ssi.node.process.lifecycle.ghost import Contact, Ghost, Kind, on_forget
 from ssi.node.process.lifecycle.users import Users
 from ssi.node.process.messages import BodyMoves, FindBody
 
@@ -297,7 +297,7 @@ class Handover:
                 parent=parent_of(pid),
                 below=below,
                 users=users,
-                expected=True,
+                contact=Contact.EXPECTED,
             )
             self._ghosts.add(ghost)
         await self._notify_relatives(departure, target)

@@ -33,6 +33,17 @@ class Phase(enum.StrEnum):
     GONE = "gone"
 
 
+class Leave(enum.StrEnum):
+    """How far a body has left. The process here may end at any of these stages."""
+
+    NONE = "none"
+    FROZEN = "frozen"
+    """A move has frozen the body. A signal would not reach the images, and has to wait."""
+    RELEASED = "released"
+    """The body continues on another node, and signals still wait for the move's end."""
+    DONE = "done"
+
+
 class Wait(enum.Enum):
     """An exiting process closes all descriptors in a moment, so one request can report both."""
 
@@ -60,7 +71,7 @@ class Body(Entry):
         "status",
         "job",
         "kept",
-        "leaves",
+        "leave",
         "doomed",
         "hangs_up",
         "handles",
@@ -93,8 +104,7 @@ class Body(Entry):
     """The body's key in its parent launcher; empty if the body replaced an existing process."""
     kept: bool = False
     """The ghost has left a fork at home for the processes that still use its descriptors."""
-    leaves: bool = False
-    """The body is frozen for a move. A signal would not reach the images, and has to wait."""
+    leave: Leave = Leave.NONE
     doomed: bool = False
     """The ghost has been killed."""
     hangs_up: bool = False
@@ -119,8 +129,6 @@ class Body(Entry):
     done: frozenset[Do] = frozenset()
     """The effects that a stay needs once, and that this ssid has asked for."""
     route: tuple[int, bool] | None = None
-    has_left: bool = False
-    """The body continues on another node, even if the process here had ended before."""
 
     @property
     def is_gone(self) -> bool:
@@ -139,6 +147,16 @@ class Body(Entry):
     def is_new(self) -> bool:
         """Whether the body is starting or arriving."""
         return self.phase in {Phase.STARTING, Phase.ARRIVING}
+
+    @property
+    def leaves(self) -> bool:
+        """Whether a move has frozen the body, and is not over."""
+        return self.leave in {Leave.FROZEN, Leave.RELEASED}
+
+    @property
+    def has_left(self) -> bool:
+        """Whether the body continues on another node, even if the process here had ended before."""
+        return self.leave in {Leave.RELEASED, Leave.DONE}
 
     @property
     def is_settled(self) -> bool:
@@ -258,8 +276,7 @@ def on_reclaim(body: Body, new: Body) -> Body:
         pinned=new.pinned,
         phase=Phase.ARRIVING,
         before=Phase.LEFT,
-        leaves=False,
-        has_left=False,
+        leave=Leave.NONE,
         change=CONTINUED,
         changes=(),
         closing=(),
@@ -360,18 +377,22 @@ def on_unpin(body: Body) -> Body:
     return replace(body, pinned=False)
 
 
-def on_freeze(body: Body, *, leaves: bool) -> Body:
-    """A move has frozen the body, or is over. A failed move may have woken a stopped ghost."""
-    if body.leaves and not leaves and body.change != CONTINUED:
-        body = on_status(body, body.change)
-    return replace(body, leaves=leaves)
+def on_freeze(body: Body) -> Body:
+    """A move has frozen the body."""
+    return replace(body, leave=Leave.FROZEN)
 
 
 def on_leave(body: Body) -> Body:
     """The body continues on another node: the end of the process here is not the body's end."""
-    return replace(
-        body, has_left=True, phase=Phase.LEFT if body.phase is Phase.HERE else body.phase
-    )
+    phase = Phase.LEFT if body.phase is Phase.HERE else body.phase
+    return replace(body, phase=phase, leave=Leave.RELEASED if body.leaves else Leave.DONE)
+
+
+def on_move_end(body: Body) -> Body:
+    """No move holds the body any more. A failed move may have woken a stopped ghost."""
+    if body.leaves and body.change != CONTINUED:
+        body = on_status(body, body.change)
+    return replace(body, leave=Leave.DONE if body.has_left else Leave.NONE)
 
 
 # -- the ghost -----------------------------------------------------------------------------------

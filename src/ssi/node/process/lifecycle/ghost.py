@@ -54,6 +54,26 @@ class Phase(enum.StrEnum):
     GONE = "gone"
 
 
+class Contact(enum.Enum):
+    """The state of a ghost's connection to this ssid."""
+
+    NONE = enum.auto()
+    EXPECTED = enum.auto()
+    """The process is to connect, or else counts as dead."""
+    CONNECTED = enum.auto()
+
+
+class Dismissal(enum.Enum):
+    """What a ghost's last order leaves of it."""
+
+    NONE = enum.auto()
+    """The ghost has no such order."""
+    FORK = enum.auto()
+    """A fork is going to take over the record."""
+    FINAL = enum.auto()
+    """The order leaves nothing, or the ghost is dead."""
+
+
 class Sight(enum.Enum):
     """What a poll has found under the ghost's PID."""
 
@@ -113,9 +133,8 @@ class Ghost(Entry):
     counts: dict[int, int] = field(default_factory=dict)
     """For each child here, the number of the last stop that the ghost has reported."""
 
-    connected: bool = False
-    expected: bool = False
-    """The process is to connect, or else counts as dead."""
+    contact: Contact = Contact.NONE
+    dismissal: Dismissal = Dismissal.NONE
     arrives: bool = False
     """The placeholder's parent is being restored, and must get no SIGCHLD."""
     is_lost: bool = False
@@ -124,10 +143,6 @@ class Ghost(Entry):
     """The body's stop or continuation, until the ghost has followed."""
     stops: int = 0
     """The number of ssid's order to stop; 0 once the ghost runs again."""
-    told: bool = False
-    """The ghost has an order that leaves at most a fork of it."""
-    over: bool = False
-    """The ghost has an order that leaves nothing, or is dead."""
     orders: tuple[Effect, ...] = ()
     """The effects that wait for the ghost's connection."""
     children: dict[int, messages.ChildChanged] = field(default_factory=dict)
@@ -151,6 +166,14 @@ class Ghost(Entry):
     @property
     def lives(self) -> bool:
         return self.phase in {Phase.STARTING, Phase.LIVES}
+
+    @property
+    def connected(self) -> bool:
+        return self.contact is Contact.CONNECTED
+
+    @property
+    def over(self) -> bool:
+        return self.dismissal is Dismissal.FINAL
 
     @property
     def found_by(self) -> int:
@@ -217,7 +240,7 @@ def _check_nodes(ghost: Ghost, boots: Boots | None) -> Ghost:
 
 def _end(ghost: Ghost) -> Ghost:
     """Order the ghost to end, once its body has ended, or once no process uses a keeper."""
-    if ghost.told:
+    if ghost.dismissal is not Dismissal.NONE:
         return ghost
     if ghost.status is None and ghost.kind is Kind.GHOST and ghost.users.gone:
         ghost = replace(ghost, status=0)
@@ -227,14 +250,14 @@ def _end(ghost: Ghost) -> Ghost:
         ghost = _order(ghost, Do.EXPLAIN)
     forks = ghost.left_by >= 0 and not ghost.users.gone
     ghost = _order(ghost, Tell(Order.STATE, value=ghost.status or 0, size=int(forks)), Do.WAKE)
-    return replace(ghost, told=True, over=not forks, change=None)
+    return replace(ghost, dismissal=Dismissal.FORK if forks else Dismissal.FINAL, change=None)
 
 
 def _poll(ghost: Ghost) -> Ghost:
     is_urgent = ghost.change is not None or (
         ghost.status is not None and (not ghost.connected or ghost.stops)
     )
-    if ghost.poll or not (is_urgent or ghost.expected):
+    if ghost.poll or not (is_urgent or ghost.contact is Contact.EXPECTED):
         return ghost
     shortest_s = POLL_S if is_urgent else IDLE_POLL_S
     delay_s = ghost.polled_s and min(max(ghost.polled_s / 4, shortest_s), LONGEST_POLL_S)
@@ -262,7 +285,9 @@ def _send(ghost: Ghost) -> Ghost:
 
 
 def _bury(ghost: Ghost, phase: Phase, notify: Collection[int] = ()) -> Ghost:
-    return replace(ghost, phase=phase, over=True, notify=tuple(notify), sent=None, orders=())
+    return replace(
+        ghost, phase=phase, dismissal=Dismissal.FINAL, notify=tuple(notify), sent=None, orders=()
+    )
 
 
 # -- the ghost's process -------------------------------------------------------------------------
@@ -271,9 +296,9 @@ def _bury(ghost: Ghost, phase: Phase, notify: Collection[int] = ()) -> Ghost:
 def on_restart(ghost: Ghost) -> Ghost:
     """A new ssid has loaded the record."""
     if ghost.lives:
-        return replace(ghost, expected=True)
+        return replace(ghost, contact=Contact.EXPECTED)
     # The porter may still have the descriptors.
-    ghost = replace(ghost, over=True, shared=0).do(Share(0))
+    ghost = replace(ghost, dismissal=Dismissal.FINAL, shared=0).do(Share(0))
     if ghost.phase is Phase.KILLED:
         return on_kill(ghost)
     return ghost.do(Do.AWAIT_REAPED) if ghost.phase is Phase.ZOMBIE else ghost
@@ -292,8 +317,7 @@ def on_connect(ghost: Ghost, start_time: int) -> Ghost:
         _poll_now(ghost),
         phase=Phase.LIVES,
         start_time=start_time,
-        connected=True,
-        expected=False,
+        contact=Contact.CONNECTED,
         orders=(Tell(Order.STARTED), *ghost.orders),
     )
 
@@ -303,7 +327,7 @@ def on_seen(ghost: Ghost, poll: Poll, sight: Sight) -> Ghost:
     if poll != ghost.poll or not ghost.lives:
         return ghost
     ghost = replace(ghost, poll=None, polled_s=ghost.polled_s + (poll.delay_s or POLL_S))
-    if ghost.expected and sight in {Sight.NOTHING, Sight.PROGRAM}:
+    if ghost.contact is Contact.EXPECTED and sight in {Sight.NOTHING, Sight.PROGRAM}:
         # A ghost that has left a fork has ended before the fork connects.
         may_come = sight is Sight.PROGRAM or ghost.left_by >= 0
         if not may_come or ghost.polled_s > BACK_S:
@@ -355,7 +379,8 @@ def on_orphan(ghost: Ghost) -> Ghost:
 
 def on_fork(ghost: Ghost, pid: int, start_time: int) -> Ghost:
     """A fork keeps the descriptors from now on, and is the ghost."""
-    return replace(ghost, pid=pid, start_time=start_time, status=None, told=False, stops=0)
+    dismissal = Dismissal.FINAL if ghost.over else Dismissal.NONE
+    return replace(ghost, pid=pid, start_time=start_time, status=None, dismissal=dismissal, stops=0)
 
 
 def on_end(ghost: Ghost) -> Ghost:
@@ -469,14 +494,16 @@ def on_home(ghost: Ghost, move: str) -> Ghost:
     if not ghost.users.others:
         return on_forget(ghost).do(Tell(Order.HOME, data=move.encode()))
     data = f"{move}\0{','.join(map(str, sorted(ghost.users.kept)))}".encode()
-    ghost = replace(ghost, users=replace(ghost.users, ended=True), told=True, change=None)
+    ghost = replace(
+        ghost, users=replace(ghost.users, ended=True), dismissal=Dismissal.FORK, change=None
+    )
     return _order(ghost, Tell(Order.HOME, size=1, data=data))
 
 
 def make_again(ghost: Ghost) -> Ghost:
     """Return the record to enter if the ghost fails to become its arriving body."""
     saved: dict[str, Any] = {**ghost.dump(), "adopted": True}
-    return Ghost(**saved, expected=True, children=ghost.children)
+    return Ghost(**saved, contact=Contact.EXPECTED, children=ghost.children)
 
 
 # -- the children below a ghost or remnant -------------------------------------------------------
