@@ -87,7 +87,7 @@ class ProcessSpace:
         self.departures = Departures(
             self.foreign, family, files, dumps, self.obstacles, self.connections, ics
         )
-        self.pinning = Pinning(self.foreign, self.bodies, self.departures, ics)
+        self.pinning = Pinning(self.foreign, self.locator, ics)
         self.saves = Saves(self.foreign, self.locator, dumps, self.obstacles, ics)
         self.restarts = Restarts(self.foreign, self.rpc, self.locator, self._barrier, ics)
         self.members = Members(cluster, self.rpc, self.locator, ics)

@@ -296,12 +296,6 @@ class Bodies(Driver[Body]):
         )
         return next(filter(None, map(self.find, pids)), None)
 
-    async def wait_begun(self, pid: int) -> None:
-        """Wait while `pid` may be a new body, which would look like a process born here."""
-        if origin_of(pid) not in {0, self._rpc.node}:
-            await self.find_started([pid])
-        await self.wait_for(lambda: not any(body.is_new and body.pid == pid for body in self))
-
     async def wait_end(self, body: Cell[Body]) -> None:
         """Wait for the end of a body that has not begun."""
         await self.wait_for(lambda: body.now.status is not None)

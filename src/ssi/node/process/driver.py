@@ -36,6 +36,7 @@ class Driver(Table[R]):
         self._files: dict[Cell[R], str] = {}
         self._tasks = Tasks()
         self.changes = Changes()
+        self.on_event: Callable[[], None] = lambda: None
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for path in self._directory.glob(f"*{PARTIAL}"):
             path.unlink()
@@ -68,6 +69,7 @@ class Driver(Table[R]):
     ) -> None:
         super().apply(cell, event, *args, **kwargs)
         self.changes.notify()
+        self.on_event()
 
     def _save_or_act(self, cell: Cell[R], effect: Effect) -> None:
         if effect is Do.SAVE:

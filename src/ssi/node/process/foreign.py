@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import dataclasses
 import errno
 import os
 import signal
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
@@ -18,7 +19,6 @@ from ssi.node.base import faults
 from ssi.node.base.caller import MAX_PID, read_caller, read_memory
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import find_start
-from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
@@ -26,6 +26,7 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import inquiries
 from ssi.node.process.inquiries import NOBODY, Inquiry, Refusal, Reply, Signal, reply_to
 from ssi.node.process.jobcontrol import group_of, list_group, list_people, session_of
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.lineages import ARRIVES_S
 from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
 from ssi.node.process.location import Locator
@@ -129,7 +130,7 @@ class Foreign:
                 return NOBODY
             if isinstance(request, Signal) and (reply := await self._await_move(request)):
                 return reply
-            node = self._locator.find(request.pid)
+            node = await self._locator.locate(request.pid, request.WAITS_OUT)
             if node != self._locator.node and self._locator.is_ghost(request.pid):
                 try:
                     there = await self._ask_started(request)
@@ -158,32 +159,30 @@ class Foreign:
         """
         if isinstance(request, Signal):
             return False
-        locator = self._locator
-        await wait_until(lambda: request.pid not in locator.arriving, timeout_s=ARRIVES_S)
-        return not locator.is_ghost(request.pid)
+        await self._locator.locate(request.pid, Transit.RESTORING, timeout_s=ARRIVES_S)
+        return not self._locator.is_ghost(request.pid)
 
     async def _await_move(self, request: Signal) -> Reply | None:
         """Hold back a signal to a frozen body; return the reply if the signal has ended the body.
 
         SIGKILL ends a move at once, unless it is too late for that.
         """
-        pid, number, reply = request.pid, request.sending.number, None
-        if not number or not self._locator.is_leaving(pid):
+        pid, number, locator = request.pid, request.sending.number, self._locator
+        if not number or Transit.FROZEN not in locator.transit_of(pid):
             return None
-        if number == signal.SIGKILL and self._locator.bodies.find(pid):
-            reply = reply_to(lambda: send(request.sending))
-        return reply if await self._locator.wait_stayed(pid) else None
+        killed = locator.bodies.find(pid) if number == signal.SIGKILL else None
+        reply = reply_to(lambda: send(request.sending)) if killed else None
+        await locator.locate(pid, Transit.FROZEN | Transit.ARRIVING)
+        return reply if killed and not killed.now.has_left and not locator.is_ghost(pid) else None
 
-    async def _wait_started(self, pids: Iterable[int]) -> None:
-        """Wait for the commands of these ghosts: before its exec, a body is root's launcher."""
-        ghosts = self._locator.ghosts
-        found = [ghost for ghost in map(ghosts.find, pids) if ghost]
-        await ghosts.wait_for(lambda: not any(one.now.starts for one in found), timeout_s=STARTS_S)
+    async def _locate_started(self, pid: int) -> int:
+        """Locate a process once its ghost's command runs: till then, a body is root's launcher."""
+        past = Transit.STARTING if self._locator.is_ghost(pid) else Transit.NONE
+        return await self._locator.locate(pid, past, timeout_s=STARTS_S)
 
     async def _ask_started(self, request: Inquiry) -> Reply:
         """Ask the node of a ghost's body, which may not have started the body yet, or lost it."""
-        await self._wait_started([request.pid])
-        node = self._locator.find(request.pid)
+        node = await self._locate_started(request.pid)
 
         def has_moved_on() -> bool:
             return type(request) is Signal and self._locator.find(request.pid) != node
@@ -279,7 +278,9 @@ class Foreign:
         return await self._confirm(request, await self.ask_where(request))
 
     def _must_wait(self, call: HeldCall, pid: int) -> bool:
-        return self._locator.is_leaving(pid) and not is_thread_of(call.thread, pid)
+        return Transit.FROZEN in self._locator.transit_of(pid) and not is_thread_of(
+            call.thread, pid
+        )
 
     async def _confirm(self, request: Signal, reply: Reply) -> Verdict:
         """Correct the ESRCH of a repeated request whose first signal has ended the receivers."""
@@ -355,9 +356,15 @@ class Foreign:
         sending, session, locator = request.sending, request.session, self._locator
         # A command may have children before its ghost hears of the start.
         starting = (ghost.pid for ghost in locator.ghosts if ghost.starts)
-        await self._wait_started(pid for pid in starting if group_of(pid) == sending.pid)
+        await asyncio.gather(
+            *(self._locate_started(pid) for pid in starting if group_of(pid) == sending.pid)
+        )
         members = list_group(sending.pid)
-        skipped = [pid for pid in members if locator.is_ghost(pid) or locator.is_moving(pid)]
+        skipped = [
+            pid
+            for pid in members
+            if locator.is_ghost(pid) or locator.transit_of(pid) & Transit.COPY
+        ]
         others = {*skipped, *request.reached}
         real = [pid for pid in members if not (pid in others or locator.only_holds_pid(pid))]
         if sending.number == signal.SIGCONT:

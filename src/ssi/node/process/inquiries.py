@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Sequence
+from typing import ClassVar
 
 from ssi.common.errors import SsiError
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Errno, Natural, Record
 from ssi.node.base.caller import Pid, PidOrZero
 from ssi.node.cluster.ics.ics import Request
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.signals import Sending
 
 MAX_NAMED = 5000
@@ -66,6 +68,9 @@ def reply_to(action: Callable[[], Reply | None]) -> Reply:
 
 
 class Inquiry(Request[Reply]):
+    WAITS_OUT: ClassVar[Transit] = Transit.NONE
+    """The phases of the PID in which no node answers."""
+
     pid: Pid
 
 

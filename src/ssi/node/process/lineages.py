@@ -20,13 +20,14 @@ from ssi.node.base.caller import Pid
 from ssi.node.base.marks import read_inherited, read_mark
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import GROUP, SESSION, STATE, THREADS, kill, list_pids, read_stat
-from ssi.node.base.waiting import by_own_thread, wait_until
+from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.once import Once, make_token
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.view import NodeState
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.location import Locator
 
 logger = logging.getLogger(__name__)
@@ -173,8 +174,12 @@ class Lineages:
         """Return the chosen processes of this node, including ghosts."""
         if choice.floats:
             # A process has no mark before CRIU has restored its limits.
-            arriving = set(self._locator.arriving)
-            await wait_until(lambda: not arriving & self._locator.arriving, timeout_s=ARRIVES_S)
+            await asyncio.gather(
+                *(
+                    self._locator.locate(pid, Transit.RESTORING, timeout_s=ARRIVES_S)
+                    for pid in self._locator.restoring
+                )
+            )
         return set(await by_own_thread(lambda: list_chosen(choice)))
 
     async def list_running(self, choice: Choice) -> list[int]:

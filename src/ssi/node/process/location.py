@@ -3,18 +3,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
+from ssi.common.changes import Changes
 from ssi.node.base.pids import origin_of
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.ghosts import Ghosts
 from ssi.node.process.groups import Groups
 from ssi.node.process.jobcontrol import group_of
+from ssi.node.process.lifecycle.transit import Transit, find_transit
 from ssi.node.process.standins import StandIns
 
 
 class Locator:
-    """This node's knowledge of where processes are."""
+    """This node's knowledge of where processes are.
+
+    `transit_of` is the only source of a PID's phases, and `locate` the only wait for their end.
+    Each move removes just the phases that it has entered, so a late cleanup disturbs no later move.
+    """
 
     def __init__(
         self, node: int, ghosts: Ghosts, bodies: Bodies, stand_ins: StandIns, groups: Groups
@@ -26,8 +32,10 @@ class Locator:
         self.stand_ins = stand_ins
         self.acted_s = 0.0
         """When ssid last made a call for a local process, which may have changed a foreign one."""
-        self.arriving: set[int] = set()
-        """Processes that are being restored here."""
+        self._entered: dict[object, dict[int, Transit]] = {}
+        """The phases that each move has entered. The records of ghosts and bodies have the rest."""
+        self._changes = Changes()
+        ghosts.on_event = bodies.on_event = self._changes.notify
         self.kept: set[int] = set()
         """Processes that only keep the memory of a process that has left."""
         self.on_move: list[Callable[[int], Awaitable[None]]] = [lambda _: groups.report()]
@@ -53,23 +61,46 @@ class Locator:
             return self.node
         return origin_of(pid) or self.node
 
-    def is_arriving(self, pid: int) -> bool:
-        """Return whether `pid` is being restored here, and may still run on the source."""
-        return any(body.now.pid == pid for body in self.bodies.arriving)
+    async def locate(self, pid: int, past: Transit, *, timeout_s: float | None = None) -> int:
+        """Wait until `pid` is in none of the phases `past`, or the time is up; then `find` it."""
+        if past and self.transit_of(pid) & past:
+            await self._changes.wait_within(timeout_s, lambda: not self.transit_of(pid) & past)
+        return self.find(pid)
 
-    def is_leaving(self, pid: int) -> bool:
-        """Return whether `pid` is a body that is frozen for a move: a signal would be lost."""
-        return any(body.leaves and body.pid == pid for body in self.bodies)
+    def transit_of(self, pid: int) -> Transit:
+        """Return the present phases of `pid` on this node."""
+        ghost = self.ghosts.find(pid)
+        is_known = (
+            origin_of(pid) in {0, self.node} or self.only_holds_pid(pid) or self.bodies.find(pid)
+        )
+        found = find_transit(
+            pid, ghost.now if ghost else None, self.bodies, is_unknown=not is_known
+        )
+        for phases in self._entered.values():
+            found |= phases.get(pid, Transit.NONE)
+        return found
 
-    def is_moving(self, pid: int) -> bool:
-        """Return whether the local process `pid` is a copy that may never run again."""
-        return pid in self.arriving or self.is_arriving(pid) or self.is_leaving(pid)
+    def begin_departure(self, move: object, pids: Iterable[int]) -> None:
+        """Enter the processes that `move` is to take away, until `end_transit`."""
+        self._entered[move] = dict.fromkeys(pids, Transit.LEAVING)
 
-    async def wait_stayed(self, pid: int) -> bool:
-        """Wait until a frozen body's move is over; return whether the process is still here."""
-        frozen = [body for body in self.bodies.cells if body.now.leaves and body.now.pid == pid]
-        await self.bodies.wait_for(lambda: all(body.now.is_settled for body in frozen))
-        return not any(body.now.has_left for body in frozen) and not self.is_ghost(pid)
+    def begin_arrival(self, move: object, pids: Iterable[int]) -> None:
+        """Enter the processes that `move` restores here, until `end_transit`."""
+        self._entered[move] = {
+            pid: Transit.RETURNING if origin_of(pid) == self.node else Transit.ARRIVING
+            for pid in pids
+        }
+
+    def end_transit(self, move: object) -> None:
+        """Remove the phases that `move` has entered, if any."""
+        self._entered.pop(move, None)
+        self._changes.notify()
+
+    @property
+    def restoring(self) -> set[int]:
+        """The processes that are being restored here."""
+        entered = (item for phases in self._entered.values() for item in phases.items())
+        return {pid for pid, phase in entered if phase & Transit.RESTORING}
 
     def only_holds_pid(self, pid: int) -> bool:
         """Return whether a process of this node only stands for a process elsewhere."""

@@ -177,7 +177,7 @@ class Restarts:
             bodies = self._locator.bodies
             new = bodies.make(secrets.token_hex(8), 0, life.Phase.ARRIVING)
             restart.body = bodies.add(life.on_start(new, restart.pid))
-        self._locator.arriving.add(restart.pid)
+        self._locator.begin_arrival(restart, [restart.pid])
         self._barrier.moves[restart.directory.name] = restart.on_question
         try:
             await self._locator.notify_move(restart.pid)
@@ -195,7 +195,7 @@ class Restarts:
             restart.reach(Stage.CONTINUES)
         finally:
             del self._barrier.moves[restart.directory.name]
-            self._locator.arriving.discard(restart.pid)
+            self._locator.end_transit(restart)
 
     async def _start(self, restart: _Restart, start: Start) -> None:
         """Create and restore the process; raises CannotMove unless the process ends up held."""

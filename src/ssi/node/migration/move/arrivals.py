@@ -50,6 +50,7 @@ from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.lifecycle.body import Body, on_drop
 from ssi.node.process.lifecycle.ghost import Kind
 from ssi.node.process.lifecycle.table import Cell
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.userland.launcher import LEADS, Program
 
 logger = logging.getLogger(__name__)
@@ -162,7 +163,7 @@ class Arrivals:
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
         await self._wait_children(pid)
         # CRIU looks at the process in /proc.
-        self._locator.arriving.add(pid)
+        self._locator.begin_arrival(arrival, [pid])
         await self._locator.notify_move(pid)
         # A stand-in would reap a child that ends after the placeholders are chosen.
         async with self._standing.holding_children(arrival):
@@ -179,7 +180,8 @@ class Arrivals:
         """
 
         def all_stay() -> bool:
-            return not any(map(self._locator.is_leaving, list_children(pid)))
+            phases = map(self._locator.transit_of, list_children(pid))
+            return not any(Transit.FROZEN in one for one in phases)
 
         await self._bodies.wait_for(
             lambda: all_stay() and not self._standing.has_starting_child(pid), timeout_s=CHILD_S
@@ -281,7 +283,7 @@ class Arrivals:
             self._tasks.spawn(self._send_runs(arrival))
             await asyncio.sleep(0)
         body = arrival.body
-        self._locator.arriving.discard(arrival.pid)
+        self._locator.end_transit(arrival)
         if arrival.stood:
             arrival.stood.close()
         if continues and body:

@@ -46,6 +46,7 @@ from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import NOBODY, Reply
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle.body import on_freeze, on_move_end
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.messages import ChildLeft
 
 logger = logging.getLogger(__name__)
@@ -92,8 +93,6 @@ class Departures:
         self._handover = Handover(family, files, connections)
         self._dumps = dumps
         self._ics = ics
-        self._wanted: set[int] = set()
-        """Processes for whose move a caller waits."""
         self._ready = asyncio.Event()
         """Set when the departures of the previous ssid are known."""
         self._all: dict[str, Departure] = {}
@@ -113,10 +112,6 @@ class Departures:
         """The moves that are under way."""
         return set(self._all)
 
-    def is_leaving(self, pid: int) -> bool:
-        """Return whether a move of a process of this node is under way."""
-        return pid in self._wanted
-
     # -- requests for a move ---------------------------------------------------------------------
 
     async def move(self, pid: int, target: int, caller: Caller, *, whole: bool = False) -> None:
@@ -134,6 +129,7 @@ class Departures:
 
     async def _answer_once(self, request: messages.Move, call: Call) -> Reply:
         """Move the process only once, even if the connection to the caller breaks."""
+        await self._ready.wait()
         once = request.once
         if once not in self._asked:
             self._asked[once] = move = asyncio.ensure_future(self._pass_on(request, call))
@@ -144,12 +140,11 @@ class Departures:
     async def _answer_move(self, request: messages.Move) -> Reply:
         pid = request.pid
         try:
-            await self._ready.wait()
-            await self._bodies.wait_begun(pid)
-            if pid in self._locator.arriving:  # at home, as CRIU, which belongs to root
+            # The process is CRIU now, which belongs to root.
+            if Transit.RETURNING in self._locator.transit_of(pid):
                 return Reply(errno.EALREADY, text=MOVING)
             check_right(pid, request.caller)
-            await self._move_alone(pid, request.target, whole=request.whole)
+            await self._move_alone(request)
         except (ProcessLookupError, FileNotFoundError) as error:
             if is_ending(pid):
                 return NOBODY
@@ -164,11 +159,12 @@ class Departures:
             return Reply(number, text=str(error))
         return Reply()
 
-    async def _move_alone(self, pid: int, target: int, *, whole: bool) -> None:
+    async def _move_alone(self, request: messages.Move) -> None:
         """Move a process unless the process is moving already."""
-        if pid in self._wanted:
+        pid, target, whole = request.pid, request.target, request.whole
+        if Transit.LEAVING in self._locator.transit_of(pid):
             raise CannotMove(MOVING, number=errno.EALREADY)
-        self._wanted.add(pid)
+        self._locator.begin_departure(request.once, [pid])
         try:
             for before in [one for one in self._all.values() if one.pid == pid]:
                 # The process has come back since that move, or an earlier ssid began that move.
@@ -178,7 +174,7 @@ class Departures:
             if target != self._locator.node:
                 await self._move_patiently(pid, target, whole=whole)
         finally:
-            self._wanted.discard(pid)
+            self._locator.end_transit(request.once)
 
     async def _move_patiently(self, pid: int, target: int, *, whole: bool) -> None:
         """Move a process, and begin again if the process has changed meanwhile."""
@@ -333,7 +329,7 @@ class Departures:
         if departure.body and not departure.dump.is_decided:
             self._bodies.apply(departure.body, on_freeze)
             # From now on the parent's arrival waits for this move (Arrivals._wait_children).
-            if parent_of(pid) in self._locator.arriving:
+            if self._locator.transit_of(parent_of(pid)) & Transit.RESTORING:
                 raise Changed("its parent is being moved already", number=errno.EALREADY)
         inspect = functools.partial(self._obstacles.find, pid, tracer=departure.dump.criu.pid)
         if await inspect():

@@ -12,10 +12,13 @@ from ssi.node.cluster.ics.ics import Request
 from ssi.node.cluster.ics.landing import Address
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.process.inquiries import Inquiry
+from ssi.node.process.lifecycle.transit import Transit
 
 
 class Move(Inquiry, kind="move"):
     """To the node of the process: move it, and answer when it runs on the target."""
+
+    WAITS_OUT = Transit.NEW
 
     target: NodeNumber
     caller: Caller

@@ -9,16 +9,18 @@ from ssi.node.base import marks
 from ssi.node.base.caller import Caller
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.move.departures import Departures
 from ssi.node.migration.obstacles.obstacles import ask_about, check_right
 from ssi.node.process import pins
-from ssi.node.process.bodies import Bodies
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
 from ssi.node.process.lifecycle.body import on_unpin
+from ssi.node.process.lifecycle.transit import Transit
+from ssi.node.process.location import Locator
 
 
 class Pin(Inquiry, kind="pin"):
+    WAITS_OUT = Transit.NEW
+
     caller: Caller
     pinned: bool
 
@@ -26,10 +28,10 @@ class Pin(Inquiry, kind="pin"):
 class Pinning:
     """The request, and the answer of the node that runs the process."""
 
-    def __init__(self, foreign: Foreign, bodies: Bodies, departures: Departures, ics: Ics) -> None:
+    def __init__(self, foreign: Foreign, locator: Locator, ics: Ics) -> None:
         self._foreign = foreign
-        self._bodies = bodies
-        self._departures = departures
+        self._bodies = locator.bodies
+        self._locator = locator
         ics.serve(Pin.answered_by(foreign.pass_on(self._answer)))
 
     def list_pinned(self) -> set[int]:
@@ -41,7 +43,6 @@ class Pinning:
         await ask_about(self._foreign, Pin(pid, caller, pinned))
 
     async def _answer(self, request: Pin) -> Reply:
-        await self._bodies.wait_begun(request.pid)
         try:
             check_right(request.pid, request.caller)
             (self._pin if request.pinned else self._unpin)(request.pid)
@@ -50,7 +51,7 @@ class Pinning:
         return Reply()
 
     def _pin(self, pid: int) -> None:
-        if self._departures.is_leaving(pid):
+        if Transit.LEAVING in self._locator.transit_of(pid):
             raise CannotMove("the process is moving", number=errno.EALREADY)
         pins.pin_process(pid, "migrate --pin")
 

@@ -50,6 +50,7 @@ from ssi.node.process.device import duplicated_socket
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.holding import find_stop
 from ssi.node.process.inquiries import Inquiry, Reply
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.location import Locator
 from ssi.node.process.pins import BY_ONNODE, find_pin
 from ssi.node.process.signals import may_send
@@ -92,6 +93,8 @@ _FOR_THE_TERMINAL = {21: "SIGTTIN", 22: "SIGTTOU"}
 
 
 class ListObstacles(Inquiry, kind="obstacles"):
+    WAITS_OUT = Transit.NEW
+
     caller: Caller
 
 
@@ -111,7 +114,6 @@ class Obstacles:
         return (await ask_about(self._foreign, ListObstacles(pid, caller))).obstacles
 
     async def _answer(self, request: ListObstacles) -> Reply:
-        await self._locator.bodies.wait_begun(request.pid)
         check_right(request.pid, request.caller)
         return Reply(obstacles=await self.find(request.pid))
 

@@ -136,7 +136,7 @@ class Feed:
         # One thread at most, however long the root stands still.
         if self._sampling is None or self._sampling.done():
             locator = self._space.locator
-            hidden = locator.hidden | locator.arriving | self._readers | {self._space.launcher.pid}
+            hidden = locator.hidden | locator.restoring | self._readers | {self._space.launcher.pid}
             work = asyncio.to_thread(
                 self._sampler.sample, hidden, self._space.pinning.list_pinned()
             )

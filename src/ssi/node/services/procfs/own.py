@@ -163,7 +163,7 @@ class OwnProcesses:
             if time.monotonic() - self._scanned < FRESH_S and not (is_new or afresh):
                 return
             self._number += 1
-            hidden = {*self._locator.hidden, *self._locator.arriving}
+            hidden = {*self._locator.hidden, *self._locator.restoring}
             pids = {pid for pid in list_pids() if pid >= RANGE and pid not in hidden}
             for pid in self._watched.keys() - pids:
                 self._drop(pid)

@@ -137,7 +137,7 @@ class ProcTree:
     # -- processes -------------------------------------------------------------------------------
 
     def _is_local(self, pid: int) -> bool:
-        if pid in self._locator.arriving:
+        if pid in self._locator.restoring:
             return True
         return pid not in self._locator.hidden and Path(f"/proc/{pid}").exists()
 
@@ -238,7 +238,7 @@ class ProcTree:
             return self._local(name, LONG_S)
         pid = int(name)
         if self._is_local(pid):
-            return self._local(name, 0.0 if pid in self._locator.arriving else SHORT_S)
+            return self._local(name, 0.0 if pid in self._locator.restoring else SHORT_S)
         if RANGE <= pid <= MAX_PID:
             await self._table.refresh_for(pid, request.pid)
             found = self._table.find(pid)
@@ -306,7 +306,7 @@ class ProcTree:
                 continue
             with contextlib.suppress(FileNotFoundError):
                 yield fuse.pack_listed(name, number, self._local(name, LONG_S))
-        arriving = self._locator.arriving
+        arriving = self._locator.restoring
         hidden = set(self._locator.hidden).difference(arriving)
         here = {int(name) for name in names if name.isdigit()} - hidden
         for pid in sorted(here if local else here | self._table.list_pids()):
