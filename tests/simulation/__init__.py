@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The life of one process on three nodes, in simulated time.
+"""The lives of a process and its descendants on three nodes, in simulated time.
 
-The process table, its drivers, `onnode`, signals and the source's steps of a move are the
-product's own code. The kernel, the ghost's program, CRIU, the target's side of a move and the
-network are models.
+The process table, `onnode`, signals, families, both sides of a move and the recovery of a new ssid
+are the product's own code. It gets models of the kernel, the launcher, CRIU and the network as its
+arguments. The processes have no descriptors, locks or connections.
 """

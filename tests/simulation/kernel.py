@@ -1,166 +1,335 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A model of a node's kernel, and of the ghost's program (native/bin/onnode.c)."""
+"""A model of a node's processes, and of ssid's calls to its kernel (process/kernel.py)."""
 
 from __future__ import annotations
 
-import asyncio
-import collections
-import contextvars
-import itertools
+import contextlib
+import errno
 import signal
-import struct
+import types
 
+from ssi.node.base import smallfiles
+from ssi.node.base.caller import Caller
 from ssi.node.base.pids import first_pid
-from ssi.node.process.orders import CONTINUED, Order, Report, is_final
+from ssi.node.process.lifecycle.ghost import Sight
+from ssi.node.process.orders import CONTINUED
 
 HOME = 1
-PID = first_pid(HOME) + 7
-"""The process, which leads a group."""
-MEMBER = PID + 1
-"""A child that the process leaves behind in its group."""
+SHELL = first_pid(HOME) + 6
+"""The session's leader, which never moves."""
+PID = SHELL + 1
+"""The shell's child, which leads a group."""
+ROOT = Caller(PID, (0, 0, 0), (0, 0, 0), ())
 STOPPED = signal.SIGSTOP << 8 | 0x7F
 
-current = contextvars.ContextVar("ssid")
-_ticks = itertools.count(1)
+
+class Program:
+    """What a process executes. This one is CRIU, which reacts to nothing."""
+
+    name = "criu"
+
+    def __init__(self, process):
+        self.process, self.node, self.world = process, process.node, process.world
+        if process.program:
+            process.program.close()
+        process.program = self
+        self.node.changes.notify()
+
+    @property
+    def lives(self):
+        return self.process.program is self and self.process.status is None
+
+    def close(self):
+        """The process ends, or executes another program."""
+
+    def on_child(self):
+        """A child may have stopped, continued or ended."""
+
+    def on_orphan(self):
+        """The parent has ended."""
+
+
+class UserProgram(Program):
+    """Collects its children's ends in `world.exits`."""
+
+    name = "user"
+
+    def on_child(self):
+        self.world.spawn(self._collect())
+
+    async def _collect(self):
+        await self.world.pause()
+        if self.lives and self.process.runs and not self.process.is_stopped:
+            for child in self.process.children:
+                if child.is_reapable:
+                    self.world.exits[child.pid].append(child.status)
+                    child.reap()
 
 
 class Process:
-    """A copy of the process, its ghost, or its child. A signal is a number of its own."""
+    """A process of one kernel. A signal is a number of its own, by which a story finds it again."""
 
-    def __init__(self, node, pid=PID, *, parent=None, job=None, is_held=False):
-        self.node, self.world, self.pid, self.job = node, node.world, pid, job
-        self.parent = parent
-        self.start_time = next(_ticks)
-        self.status = None
-        self.is_ghost = self.is_stopped = False
-        self.is_held = is_held
-        """CRIU has frozen the process, or is restoring it."""
-        self.seems_stopped = False
-        """What the parent has heard."""
-        self.pending = []
-        self.line = None
-        self.received = set()
-        assert not node.has(pid), f"node{node.number} has two processes {pid}"
-        node.processes[pid] = self
-        self.world.changes.notify()
+    def __init__(self, node, pid=0, parent=None):
+        self.node, self.world, self.parent = node, node.world, parent
+        self.start_time = next(self.world.numbers)
+        self.pid = pid or first_pid(node.number) + 100 + self.start_time
+        if self.pid in node.processes:
+            raise FileExistsError(errno.EEXIST, "the PID is taken")
+        self.group, self.session = (parent.group, parent.session) if parent else (self.pid,) * 2
+        self.status = self.program = self.tracer = None
+        self.is_stopped = False
+        self.change = None
+        """The last stop or continuation that the parent can see."""
+        self.pending, self.received, self.on_end = [], set(), []
+        node.processes[self.pid] = self
+        Program(self)
 
     @property
     def runs(self):
-        return self.status is None and not self.is_ghost and not self.is_held
+        return self.status is None and self.program.name == "user" and not self.tracer
 
-    def _report(self, status):
-        if self.job:
-            self.parent.report(self.job, self.pid, status)
-        self.world.changes.notify()
+    @property
+    def is_reapable(self):
+        return self.status is not None and not self.tracer
 
-    def end(self, status):
-        if self.status is None:
-            self.status = status
+    @property
+    def children(self):
+        return [one for one in self.node.processes.values() if one.parent is self]
+
+    def _tell_parent(self):
+        self.node.changes.notify()
+        if self.parent and not self.tracer:
+            self.parent.program.on_child()
+        elif self.is_reapable:
+            self.reap()
+
+    def reap(self):
+        if self.node.processes.get(self.pid) is self:
             del self.node.processes[self.pid]
-            self._hang_up()
-            self._report(status)
-            if not self.job and self.pid == PID:
-                self.world.exits.append(status)
+            self.node.changes.notify()
+
+    def end(self, status=signal.SIGKILL):
+        if self.status is not None:
+            return
+        self.world.log(self.node, self.program.name, self.pid, "ends with", status)
+        self.status = status
+        self.program.close()
+        for child in self.children:
+            child.parent = None
+            child.program.on_orphan()
+            child._tell_parent()
+        for callback in self.on_end:
+            callback()
+        self._tell_parent()
 
     def stop(self):
         if not self.is_stopped:
-            self.is_stopped = self.seems_stopped = True
-            self._report(STOPPED)
+            self.is_stopped, self.change = True, STOPPED
+            self._tell_parent()
 
     def resume(self, *, quietly=False):
-        self.seems_stopped &= quietly
-        if self.is_stopped:
-            self.is_stopped = False
-            self._report(CONTINUED)
+        self.is_stopped = False
+        if self.change == STOPPED and not quietly:
+            self.change = CONTINUED
+        self._tell_parent()
+        self.program.on_child()
 
     def signal(self, mark):
         (self.received.add if self.runs else self.pending.append)(mark)
-        self.world.changes.notify()
+        self.node.changes.notify()
 
-    def thaw(self):
-        self.is_held = False
-        assert len(self.world.list_running()) <= 1, "two copies run"
-        self.received.update(self.pending)
-        self.pending = []
-        self.world.changes.notify()
-
-    # -- the ghost's program ---------------------------------------------------------------------
-
-    def become_ghost(self, target):
-        self.is_ghost, self.is_held = True, False
-        self.world.spawn(self._haunt(target))
-
-    def _hang_up(self):
-        if self.line:
-            self.line.task.cancel()
-        self.line = None
-
-    async def _haunt(self, target):
-        untaken = {}
-        while self.is_ghost and self.status is None:
-            await self.world.pause()
-            line = self.line
-            if self.is_stopped or self.status is not None:
-                await self.world.changes.wait_for(lambda: not self.is_stopped or self.status)
-            elif line and line.orders:
-                await self._obey(line.orders.popleft(), untaken)
-            elif line and not line.ssid.is_dead and self.pending:
-                mark = self.pending.pop(0)
-                untaken[number := next(_ticks)] = mark
-                line.report_signal(number, mark)
-            elif not (line and not line.ssid.is_dead) and self.node.ssid:
-                self.line = Line(self, target)
-                for number, mark in untaken.items():
-                    self.line.report_signal(number, mark)
-            else:
-                await self.world.changes.wait()
-
-    async def _obey(self, packed, untaken):
-        order, _, number, value = struct.unpack_from("=IiQI", packed)
-        if order == Order.TAKEN:
-            untaken.pop(number, None)
-        elif order == Order.STATE and is_final(value):
-            self.end(value)
-        elif order == Order.STATE:
-            self.stop()
-            await self.world.changes.wait_for(lambda: not self.is_stopped or self.status)
-            if self.line:
-                self.line.report(Report.AWAKE, number)
-        elif order == Order.HOME:
-            self.is_ghost, self.is_held = False, True
-            self.pending[:0] = untaken.values()
-            self._hang_up()
-            if not ((ssid := self.node.ssid) and ssid.moves and ssid.moves.arrivals):
-                self.end(signal.SIGKILL)
-            self.world.changes.notify()
+    def detach(self):
+        """The tracer lets go. Only now the parent can hear of the process."""
+        self.tracer = None
+        if self.runs:
+            if len(self.world.list_running(self.pid)) > 1:
+                self.world.failures.append("two copies run")
+            self.received.update(self.pending)
+            self.pending = []
+            self.program.on_child()
+        self._tell_parent()
 
 
-class Line:
-    """A ghost's connection, as the applet's request and output. Orders outlive their ssid."""
+def returns(value):
+    """Return a method for a call whose subject the model lacks."""
+    return lambda *_, **__: value
 
-    name, cwd, umask, uid, argv = "onnode", "/", 0, 0, ()
-    is_abridged = False
 
-    def __init__(self, ghost, target):
-        self.ssid, self.pid, self.inbox, self.environment = ghost.node.ssid, ghost.pid, self, {}
-        self.orders = collections.deque()
-        self._reports = asyncio.Queue()
-        self.report(Report.HELLO, 0, bytes(24))
-        self.task = self.ssid.spawn(self.ssid.serve_ghost(self, target))
+def returns_later(value):
+    """As `returns`, for a call that takes a while."""
 
-    def report(self, kind, number, data=b""):
-        self._reports.put_nowait(struct.pack("=IIQq", kind, 0, number, 0) + data)
+    async def call(self, *_, **__):
+        await self.ssid.pause()
+        return value
 
-    def report_signal(self, number, mark):
-        info = struct.pack("=I40xi", signal.SIGRTMIN, mark).ljust(128, b"\0")
-        self.report(Report.SIGNAL, number, info)
+    return call
 
-    async def receive_report(self):
-        return await self._reports.get()
 
-    def order(self, packed):
+class Kernel:
+    """One ssid's LocalKernel."""
+
+    has_substitutes = has_mounts = True
+    yield_cpu = reserve = take_flocks = raise_total = raise_usage = read_stops = returns(None)
+    read_total = read_limits = list_inherited = find_for_start = returns(())
+    read_usage = returns(((), ()))
+    is_fork = returns(False)
+    mounts_of = returns(0)
+    any_pid = returns(contextlib.nullcontext())
+
+    def __init__(self, ssid, make_client):
+        self.ssid, self.directory, self.make_client = ssid, ssid.directory, make_client
+        self.hit, self._changes = ssid.hit, ssid.node.changes
+
+    @property
+    def _all(self):
+        self.ssid.check()
+        return self.ssid.node.processes
+
+    def _find(self, pid):
+        if pid not in self._all:
+            raise ProcessLookupError(errno.ESRCH, "no such process")
+        return self._all[pid]
+
+    def _read(self, pid, name, default=0):
+        return getattr(self._all.get(pid), name, default)
+
+    def make_id(self):
+        return f"a{next(self.ssid.world.numbers)}"
+
+    def write_line(self, path, line):
         with self.ssid.effect():
-            self.orders.append(packed)
+            self.ssid.world.log(self.ssid.node, "saves", line)
+            smallfiles.write_line(path, line)
 
-    def warn(self, _):
+    def forget_file(self, path):
+        with self.ssid.effect():
+            smallfiles.forget_file(path)
+
+    @staticmethod
+    def listen(path):
+        return Listener(path)
+
+    # -- looks -----------------------------------------------------------------------------------
+
+    def list_pids(self):
+        return list(self._all)
+
+    def list_group(self, group):
+        return [pid for pid, one in self._all.items() if one.group == group and one.status is None]
+
+    def list_children(self, pid):
+        return [child.pid for child in self._read(pid, "children", [])]
+
+    def exists(self, pid):
+        return pid in self._all
+
+    def is_in_use(self, number):
+        return any(number in {one.pid, one.group, one.session} for one in self._all.values())
+
+    def start_of(self, pid):
+        return self._find(pid).start_time
+
+    def find_start(self, pid):
+        return self._read(pid, "start_time")
+
+    def parent_of(self, pid):
+        return getattr(self._all[pid].parent, "pid", 1) if self.exists(pid) else 0
+
+    def group_of(self, pid):
+        return self._read(pid, "group")
+
+    def session_of(self, pid):
+        return self._read(pid, "session")
+
+    def is_ending(self, pid):
+        return self._read(pid, "status") is not None
+
+    def is_stopped(self, pid):
+        return not self.is_ending(pid) and self._all[pid].is_stopped and not self._all[pid].tracer
+
+    def is_stranger(self, pid):
+        return self.exists(pid) and self._all[pid].program.name not in {"criu", "onnode"}
+
+    def look(self, ghost):
+        process = self._all.get(ghost.pid)
+        if not process or ghost.start_time not in {0, process.start_time}:
+            return Sight.NOTHING
+        if self.is_stopped(ghost.pid):
+            return Sight.STOPPED
+        is_ghost = process.program.name == "onnode" and process.status is None
+        return Sight.GHOST if is_ghost else Sight.PROGRAM
+
+    def read_zombie(self, pid):
+        return self._read(pid, "status", None)
+
+    def read_caller(self, pid):
+        return Caller(self._find(pid).pid, ROOT.uids, ROOT.gids, ())
+
+    def read_stat(self, pid):
+        one = self._find(pid)
+        return ["S", self.parent_of(pid), one.group, one.session, *[0] * 15, one.start_time]
+
+    def read_status(self, pid):
+        tracer = "1" if self._find(pid).tracer else "0"
+        ids = ["0"] * 4
+        return {"TracerPid": [tracer], "Tgid": [str(pid)], "Uid": ids, "Gid": ids, "Groups": []}
+
+    # -- waits -----------------------------------------------------------------------------------
+
+    async def wait_status(self, pid):
+        process = self._all.get(pid, types.SimpleNamespace(status=0))
+        await self._changes.wait_for(lambda: process.status is not None)
+        return process.status
+
+    async def wait_reaped(self, pid):
+        if process := self._all.get(pid):
+            await self._changes.wait_for(lambda: self._all.get(pid) is not process)
+
+    async def wait_freed(self, pid):
+        if not self.is_ending(pid):
+            return False
+        return await self._changes.wait_within(2, lambda: not self.exists(pid))
+
+    # -- actions ---------------------------------------------------------------------------------
+
+    def kill(self, pid, number=signal.SIGKILL):
+        if self.exists(pid):
+            self.deliver(pid, number, 0, 0, 0)
+
+    def deliver(self, pid, number, _sender, _uid, mark):
+        with self.ssid.effect():
+            if number == signal.SIGKILL:
+                self._find(pid).end()
+            else:
+                self._find(pid).signal(mark)
+
+    def send(self, sending, **_):
+        self.deliver(sending.pid, sending.number, 0, 0, sending.caller.pid)
+
+    def wake(self, pid, *, quietly=True):
+        with self.ssid.effect():
+            if self.exists(pid):
+                self._all[pid].resume(quietly=quietly)
+
+    @contextlib.asynccontextmanager
+    async def holding(self, pids):
+        for pid in pids:
+            await self.ssid.pause()
+            if not self.is_ending(pid) and not self._all[pid].tracer:
+                self._all[pid].tracer = self.ssid
+        try:
+            yield
+        finally:
+            for pid in pids:
+                if self._read(pid, "tracer") is self.ssid:
+                    self._all[pid].detach()
+
+
+class Listener(contextlib.AbstractContextManager):
+    """A stand-in's socket, whose descriptor is its name."""
+
+    def __init__(self, path):
+        self.fileno = self.detach = returns(path.rpartition("/")[2])
+
+    def __exit__(self, *_):
         pass

@@ -3,51 +3,83 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
-import signal
+from pathlib import Path
 
-from simulation.kernel import PID, Process, current
+from simulation.ghost import NO_COMMAND, GhostProgram
+from simulation.kernel import Process, Program, UserProgram, returns
 from ssi.common.errors import SsiError
+from ssi.node.migration.criu import criu
+from ssi.node.process import waking
 from ssi.node.process.orders import is_final
+from ssi.node.userland.launcher import LEADS, LOST, STAYS
 
 
-class Launcher:
+class Launcher(Program):
     """The launcher or a stand-in, which outlives ssid. `jobs` has each child's PID and status."""
 
-    def __init__(self, node, path="", pid=0, parent=None, job=""):
-        self.node, self.path, self.parent, self.job = node, path, parent, job
-        self.pid = pid or next(node.world.numbers)
-        self.jobs, self.client, self.lives = {}, None, True
-        node.launchers[self.pid] = self
+    name = "launcher"
 
-    def report(self, job, pid, status):
-        if self.lives:
-            self.jobs[job] = pid, status
-            if (client := self.client) and client.ssid is self.node.ssid:
-                self.node.tell_ssid(lambda _: client.on_change(job, status))
-        self.node.world.changes.notify()
+    def __init__(self, process, socket=""):
+        super().__init__(process)
+        self.socket, self.jobs, self.client = socket, {}, None
+        self.knows_children = not process.children
 
-    def vanish(self):
-        self.lives = False
-        del self.node.launchers[self.pid]
-        self.node.world.changes.notify()
+    def on_child(self):
+        for child in self.process.children if self.knows_children else ():
+            status = child.status if child.is_reapable else child.change
+            for key, (pid, known) in self.jobs.items():
+                if pid == child.pid and known != status and not _has_ended(known):
+                    self.jobs[key] = pid, status
+                    if self.client:
+                        self.client.ssid.call_soon(self.client.report, key, status)
+            if child.is_reapable:
+                child.reap()
 
-    def end(self, status=signal.SIGKILL):
-        if self.lives:
-            self.vanish()
-            self.parent.report(self.job, self.pid, status)
+    def fork(self, program, fds):
+        if list(program.argv) == [NO_COMMAND]:
+            raise FileNotFoundError(errno.ENOENT, "no such command")
+        child = Process(self.node, program.pid, self.process)
+        self.execute(child, program, fds)
+        return child
+
+    def execute(self, process, program, fds):
+        if program.substitute:
+            if original := self.node.processes.get(program.group):
+                process.group, process.session = original.group, original.session
+        elif program.session:
+            process.group = process.session = process.pid
+        elif program.group != STAYS:
+            process.group = process.pid if program.group == LEADS else program.group
+        if not program.argv:
+            Launcher(process, fds[0])
+        elif program.argv[0] == criu.PROGRAM:
+            self.node.restore(process, program.environment[criu.VARIABLE])
+        elif program.argv[0] == waking.PROGRAM:
+            GhostProgram(process, int(program.argv[1]))
+        else:
+            if self.world.starts:
+                self.world.failures.append("the command has been started twice")
+            self.world.starts += 1
+            UserProgram(process)
+
+
+def _has_ended(status):
+    return status is not None and is_final(status)
 
 
 class Client:
     """userland/launcher.py, for one ssid."""
 
-    def __init__(self, _=0, path=""):
-        self.ssid, self._path, self._launcher, self.pid = current.get(), str(path), None, 0
-        self._node, self._changes = self.ssid.node, self.ssid.world.changes
+    on_change = returns(None)
+    usage_of = returns(())
 
-    def on_change(self, *_):
-        pass
+    def __init__(self, ssid, _node=0, path=Path()):
+        self.ssid, self._socket, self._launcher, self.pid = ssid, path.name, None, 0
+        self._changes = ssid.node.changes
+
+    def report(self, key, status):
+        self.on_change(key, status)
 
     @property
     def _is_open(self):
@@ -57,14 +89,24 @@ class Client:
     def _jobs(self):
         return self._launcher.jobs if self._is_open else {}
 
+    @property
+    def keys(self):
+        return list(self._jobs)
+
     async def connect(self):
-        await self.ssid.world.pause()
+        await self.ssid.pause()
+
+        def find():
+            programs = (one.program for one in self.ssid.node.processes.values())
+            launchers = (one for one in programs if isinstance(one, Launcher) and one.lives)
+            return next((one for one in launchers if one.socket == self._socket), None)
+
+        # A process that becomes a stand-in again has its socket before it executes the launcher.
+        await self._changes.wait_within(0.1, find)
         self.ssid.check()
-        for one in self._node.launchers.values():
-            if one.path == self._path:
-                self._launcher, self.pid, one.client = one, one.pid, self
-        if not self._launcher:
+        if not (one := find()):
             raise ConnectionRefusedError
+        self._launcher, self.pid, one.client = one, one.process.pid, self
 
     wait_connected = connect
 
@@ -76,15 +118,12 @@ class Client:
         self._changes.notify()
 
     def job_of(self, key):
-        if (job := self._jobs.get(key)) and not (job[1] is None or is_final(job[1])):
+        if (job := self._jobs.get(key)) and not _has_ended(job[1]):
             return job[0], None
         return job
 
     def change_of(self, key):
         return self._jobs[key][1]
-
-    def usage_of(self, _):
-        return ()
 
     def pid_of(self, key):
         pid, status = self.job_of(key) or (None, None)
@@ -92,6 +131,7 @@ class Client:
 
     async def wait(self, key):
         await self._changes.wait_for(lambda: not self.pid_of(key))
+        return self._jobs[key][1] if key in self._jobs else LOST << 8
 
     def forget(self, key):
         if key in self._jobs and not self.pid_of(key):
@@ -101,34 +141,26 @@ class Client:
     def end(self):
         with self.ssid.effect():
             if self._is_open:
-                self._launcher.end(0)
+                self._launcher.process.end(0)
+
+    def adopt(self, children):
+        with self.ssid.effect():
+            self._jobs.update((key, (pid, None)) for key, pid in children.items())
+            self._launcher.knows_children = True
+            self._launcher.on_child()
 
     async def start(self, key, program, fds, *_):
         if not self._is_open:
             raise SsiError("the launcher is gone")
         with self.ssid.effect():
             if key not in self._jobs:
-                self._jobs[key] = self._fork(key, program, fds).pid, None
+                self._jobs[key] = self._launcher.fork(program, fds).pid, None
             pid = self._jobs[key][0]
-        await asyncio.sleep(0)
+        await self.ssid.pause()  # the program runs before ssid hears of its start
         return pid
 
-    def _fork(self, key, program, fds):
-        if self._node.has(program.pid):
-            raise FileExistsError(errno.EEXIST, "the PID is taken")
-        if not program.argv:
-            return Launcher(self._node, fds[0], program.pid, self._launcher, key)
-        copy = Process(self._node, PID, parent=self._launcher, job=key, is_held=True)
-        if program.argv != ["criu"]:
-            self.ssid.world.starts += 1
-            assert self.ssid.world.starts == 1, "the command has been started twice"
-            copy.thaw()
-        return copy
-
-    def become(self):
-        """The stand-in executes CRIU."""
+    async def become(self, program, fds, _):
+        if not self._is_open:
+            raise SsiError("the launcher is gone")
         with self.ssid.effect():
-            if self._is_open:
-                one = self._launcher
-                one.vanish()
-                Process(self._node, parent=one.parent, job=one.job, is_held=True)
+            self._launcher.execute(self._launcher.process, program, fds)

@@ -13,7 +13,6 @@ from collections.abc import Callable, Sequence
 from ssi.common import frames
 from ssi.common.errors import ProtocolError
 from ssi.node.base.smallfiles import closing_fd, on_failure
-from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.porter.program import close_all
@@ -24,6 +23,7 @@ from ssi.node.process.device import Device
 from ssi.node.process.lifecycle.body import Body, Phase, on_drop
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.messages import StartBody, StartFailure
+from ssi.node.process.recovery import Recovery
 from ssi.node.userland.launcher import LEADS, Program, Unanswered
 from ssi.node.userland.runner import receive_request, releasing
 
@@ -31,16 +31,15 @@ from ssi.node.userland.runner import receive_request, releasing
 class Births:
     """Starts bodies, each with the descriptors of its ghost."""
 
-    def __init__(self, rpc: Rpc, bodies: Bodies, device: Device, ics: Ics) -> None:
+    def __init__(self, rpc: Rpc, bodies: Bodies, device: Device, recovery: Recovery) -> None:
         self._rpc = rpc
         self._bodies = bodies
         self._device = device
         self._starting: dict[str, asyncio.Task[StartFailure | None]] = {}
-        ics.serve(StartBody.answered_by(self._answer_start))
+        recovery.serve(StartBody.answered_by(self._answer_start))
 
     async def _answer_start(self, request: StartBody, call: Call) -> StartFailure | None:
         command, key = await receive_request(call, request.request), request.id
-        await self._bodies.ready.wait()
         if not key.isalnum():
             raise ProtocolError(f"a body called {key!r:.60}")
         if self._bodies.get(key) is None and key not in self._bodies.killed:

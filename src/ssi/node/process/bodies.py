@@ -11,32 +11,27 @@ import collections
 import contextlib
 import dataclasses
 import errno
-import os
 import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
 from ssi.common.errors import SsiError
-from ssi.node.base import exits, faults
-from ssi.node.base.caller import read_caller
-from ssi.node.base.pids import any_pid, origin_of
-from ssi.node.base.processes import find_start, kill, start_of
+from ssi.node.base.pids import origin_of
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.porter.frames import RouteFlag, end_of
 from ssi.node.porter.porter import Porter
-from ssi.node.process import flocks, messages
+from ssi.node.process import messages
 from ssi.node.process.driver import Driver
-from ssi.node.process.jobcontrol import list_group
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle import body as life
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
 from ssi.node.process.lifecycle.standin import StandIn
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.orders import SI_KERNEL
-from ssi.node.process.signals import deliver
+from ssi.node.process.recovery import Recovery
 from ssi.node.process.standins import Place, StandIns
 from ssi.node.userland.launcher import Program
 
@@ -57,12 +52,20 @@ class Bodies(Driver[Body]):
     A handle names its body by a serial number, and may outlive the body. So no number is given
     twice in a boot, not even by the next ssid.
 
-    The saved records may be behind the processes. Until `take_over` compares the two, reports of
+    The saved records may be behind the processes. Until the recovery compares the two, reports of
     the launchers and views of the cluster change no record.
     """
 
-    def __init__(self, ics: Ics, rpc: Rpc, stand_ins: StandIns, porter: Porter) -> None:
-        super().__init__(Body, "bodies", rpc)
+    def __init__(
+        self,
+        cluster: Cluster,
+        recovery: Recovery,
+        rpc: Rpc,
+        stand_ins: StandIns,
+        porter: Porter,
+        kernel: LocalKernel,
+    ) -> None:
+        super().__init__(Body, "bodies", rpc, kernel)
         self._porter = porter
         self._stand_ins = stand_ins
         self._by_serial = {body.now.serial: body for body in self.cells}
@@ -74,11 +77,12 @@ class Bodies(Driver[Body]):
         """The IDs of killed ghosts, whose request for a start may still be on its way."""
         self._is_resumed = self._takes_locks = False
         self.report_groups: Callable[[], Awaitable[None]]
-        self.ready = asyncio.Event()
-        """Set once ssid has taken over the previous ssid's bodies, and can start new bodies."""
+        for body in self.cells:
+            stand_ins.hold(body.now.parent, body)
+        recovery.on_restart.append(lambda: self._on_restart(cluster))
         stand_ins.on_change = self._on_job
         stand_ins.on_end = self._watch_below
-        ics.serve(
+        recovery.serve(
             messages.ListBodies.answered_by(self._answer_list),
             messages.SignalBody.answered_by(self._answer_signal),
             messages.OrphanBody.answered_by(self._answer_orphan),
@@ -95,17 +99,13 @@ class Bodies(Driver[Body]):
         """The bodies that are arriving from another node, and do not run yet."""
         return [body for body in self.cells if body.now.phase is Phase.ARRIVING]
 
-    async def take_over(self, cluster: Cluster) -> None:
-        """Compare the previous ssid's bodies with the processes; the launcher must be connected."""
-        for body in self.cells:
-            self._stand_ins.hold(body.now.parent, body)
-        await self._stand_ins.take_over()
+    def _on_restart(self, cluster: Cluster) -> None:
         self._is_resumed = True
         for body in self.cells:
             client = self._stand_ins.client_of(body.now.parent)
             if job := client.job_of(body.now.job):
                 job = job[0], client.change_of(body.now.job) if job[1] is None else job[1]
-            exists = 0 < body.now.start_time == find_start(body.now.pid)
+            exists = 0 < body.now.start_time == self._kernel.find_start(body.now.pid)
             self.apply(body, life.on_restart, job, exists=exists)
         self.follow(cluster)
 
@@ -131,7 +131,7 @@ class Bodies(Driver[Body]):
             case Do.AWAIT_CLOSES:
                 asyncio.get_running_loop().call_later(CLOSES_S, self.apply, body, life.on_waited)
             case Do.REPORT_GROUPS:
-                faults.hit("body-ended")
+                self._kernel.hit("body-ended")
                 usage = self._stand_ins.client_of(body.now.parent).usage_of(body.now.job)
                 self._then(
                     self.report_groups(), body, lambda it: life.on_groups_reported(it, usage)
@@ -139,7 +139,7 @@ class Bodies(Driver[Body]):
             case Do.HANG_UP:
                 self._then(self._hang_up(body), body, life.on_hung_up)
             case Do.KILL:
-                kill(body.now.pid)
+                self._kernel.kill(body.now.pid)
             case Do.RELEASE:
                 self._stand_ins.client_of(body.now.parent).forget(body.now.job)
                 self._stand_ins.leave(body)
@@ -150,7 +150,7 @@ class Bodies(Driver[Body]):
                 self.apply(body, life.on_status, status)
 
     async def _watch(self, body: Cell[Body]) -> None:
-        self.apply(body, life.on_status, await exits.wait_status(body.now.pid))
+        self.apply(body, life.on_status, await self._kernel.wait_status(body.now.pid))
 
     async def _hang_up(self, body: Cell[Body]) -> None:
         if not self._takes_locks:
@@ -160,13 +160,13 @@ class Bodies(Driver[Body]):
             return
         await self._orphan(body)
         for pid in self._list_targets(body, from_terminal=True) if body.now.tty else ():
-            kill(pid, signal.SIGHUP)
-            kill(pid, signal.SIGCONT)
+            self._kernel.kill(pid, signal.SIGHUP)
+            self._kernel.kill(pid, signal.SIGCONT)
 
     async def _take_locks(self) -> None:
         """Take the flocks that a dead home has held, once for all its bodies."""
         self._takes_locks = False
-        await asyncio.to_thread(flocks.take_over)
+        await asyncio.to_thread(self._kernel.take_flocks)
 
     async def _orphan(self, body: Cell[Body]) -> None:
         """End the stand-in of a parent that has ended, so that the kernel orphans the body."""
@@ -210,7 +210,7 @@ class Bodies(Driver[Body]):
             if body.now.phase is Phase.LEFT and body.now.pid == pid:
                 self._reclaim(body, new)
                 return body
-        new = dataclasses.replace(new, job="", pid=pid, start_time=start_of(pid))
+        new = dataclasses.replace(new, job="", pid=pid, start_time=self._kernel.start_of(pid))
         return self.expect(new.do(Do.WATCH))
 
     def _reclaim(self, body: Cell[Body], new: Body) -> None:
@@ -227,7 +227,7 @@ class Bodies(Driver[Body]):
         new = dataclasses.replace(
             new,
             pid=one.now.pid,
-            start_time=find_start(one.now.pid),
+            start_time=self._kernel.find_start(one.now.pid),
             job=one.now.job,
             devices=one.now.devices,
             parent=one.now.parent,
@@ -269,7 +269,7 @@ class Bodies(Driver[Body]):
 
         async def start(pid: int) -> None:
             attempt = dataclasses.replace(program, pid=pid)
-            with any_pid(self._rpc.node, pid):
+            with self._kernel.any_pid(self._rpc.node, pid):
                 self.apply(
                     body, life.on_start, await client.start(body.now.job, attempt, opened, numbers)
                 )
@@ -286,7 +286,7 @@ class Bodies(Driver[Body]):
     def begin(self, body: Cell[Body]) -> None:
         """Mark the body as running, and start reporting its state to the ghost."""
         self._watch_below(body.now.pid)
-        self.apply(body, life.on_begin, find_start(body.now.pid))
+        self.apply(body, life.on_begin, self._kernel.find_start(body.now.pid))
 
     async def find_started(self, pids: Sequence[int]) -> Cell[Body] | None:
         """Return the first body among `pids`; a command runs before ssid hears of its start."""
@@ -304,7 +304,6 @@ class Bodies(Driver[Body]):
 
     async def _find_settled(self, key: str, call: Call) -> Cell[Body] | None:
         """Return the caller's body if it runs here, once no move or start is under way."""
-        await self.ready.wait()
         if (body := self.get(key)) is None:
             return None
         await self.wait_for(lambda: body.now.is_settled)
@@ -317,7 +316,7 @@ class Bodies(Driver[Body]):
             self._delivered.append(once)
             for pid in self._list_targets(body, from_terminal=got.code == SI_KERNEL):
                 with contextlib.suppress(OSError):
-                    deliver(pid, got.number, got.pid, got.uid, got.value)
+                    self._kernel.deliver(pid, got.number, got.pid, got.uid, got.value)
         return once in self._delivered
 
     def _list_targets(self, body: Cell[Body], *, from_terminal: bool) -> list[int]:
@@ -329,9 +328,13 @@ class Bodies(Driver[Body]):
         if not from_terminal:
             return [body.now.pid]
         if body.now.foreground:
-            return [pid for pid in list_group(body.now.foreground) if pid not in self._stand_ins]
-        with contextlib.suppress(ProcessLookupError):
-            members = list_group(os.getpgid(body.now.pid))
+            return [
+                pid
+                for pid in self._kernel.list_group(body.now.foreground)
+                if pid not in self._stand_ins
+            ]
+        if group := self._kernel.group_of(body.now.pid):
+            members = self._kernel.list_group(group)
             if body.now.pid == min(filter(self.find, members), default=0):
                 others = [p for p in members if not self.find(p) and p not in self._stand_ins]
                 return [body.now.pid, *others]
@@ -342,14 +345,12 @@ class Bodies(Driver[Body]):
             await self._orphan(body)
 
     async def _answer_kill(self, request: messages.KillBody, call: Call) -> None:
-        await self.ready.wait()
         self.killed.append(request.id)
         if (body := self.get(request.id)) and body.now.home == call.node:
             self.apply(body, life.on_kill)
             await self.report_groups()
 
     async def _answer_list(self, _: messages.ListBodies, call: Call) -> list[messages.HoldGhost]:
-        await self.ready.wait()
         ours = []
         for body in self.cells:
             if (
@@ -358,7 +359,7 @@ class Bodies(Driver[Body]):
                 and (body.now.held or not body.now.home)
             ):
                 with contextlib.suppress(ProcessLookupError):
-                    uid = read_caller(body.now.pid).uids[0]
+                    uid = self._kernel.read_caller(body.now.pid).uids[0]
                     ours.append(messages.HoldGhost(body.now.id, body.now.pid, uid))
                     self.apply(body, life.on_home, call.node)
         return ours

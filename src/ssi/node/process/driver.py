@@ -13,26 +13,26 @@ from typing import Concatenate
 from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
-from ssi.node.base.smallfiles import PARTIAL, forget_file, read_line, write_line
+from ssi.node.base.smallfiles import PARTIAL, read_line
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
 from ssi.node.process.lifecycle.table import Cell, P, R, Table
 
 logger = logging.getLogger(__name__)
 
-DIRECTORY = Path("/run/ssi")
-
 
 class Driver(Table[R]):
     """Loads the previous ssid's records before any request is served, and saves each change."""
 
-    def __init__(self, kind: type[R], name: str, rpc: Rpc) -> None:
+    def __init__(self, kind: type[R], name: str, rpc: Rpc, kernel: LocalKernel) -> None:
         super().__init__(self._save_or_act)
         self._rpc = rpc
-        self._directory = DIRECTORY / name
+        self._kernel = kernel
+        self._directory = kernel.directory / name
         self._files: dict[Cell[R], str] = {}
         self._tasks = Tasks()
         self.changes = Changes()
@@ -40,7 +40,7 @@ class Driver(Table[R]):
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for path in self._directory.glob(f"*{PARTIAL}"):
             path.unlink()
-        for path in self._directory.iterdir():
+        for path in sorted(self._directory.iterdir()):
             try:
                 cell = Cell(wire.load(kind, json.loads(read_line(path))))
             except (ValueError, SsiError):
@@ -77,10 +77,10 @@ class Driver(Table[R]):
             if (before := self._files.get(cell, path)) != path:
                 Path(before).rename(path)  # another record may get the former ID
             self._files[cell] = path
-            write_line(path, wire.encode(cell.now.dump()))
+            self._kernel.write_line(path, wire.encode(cell.now.dump()))
             return
         if effect is Do.REMOVE and cell in self._files:
-            forget_file(self._files.pop(cell))
+            self._kernel.forget_file(self._files.pop(cell))
         self._act(cell, effect)
 
     def _act(self, cell: Cell[R], effect: Effect) -> None:

@@ -13,33 +13,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import os
-import secrets
 import signal
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from ssi.common.wire import Natural, Record
-from ssi.node.base.caller import Pid, Uid, read_caller
+from ssi.node.base.caller import Pid, Uid
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import is_ending
-from ssi.node.base.smallfiles import read_text, write_bytes
+from ssi.node.base.smallfiles import write_bytes
 from ssi.node.base.tasks import Tasks
-from ssi.node.base.usage import raise_total
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import messages
-from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.ghost import Ghost, Kind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.users import Users
 from ssi.node.process.location import Locator
 from ssi.node.process.orders import is_final
-from ssi.node.process.stops import Stops, read_stops, restore_stops
-from ssi.node.process.waking import is_stranger
-from ssi.node.userland.launcher import wait_freed
+from ssi.node.process.stops import Stops
 
 
 class Child(Record):
@@ -61,6 +54,7 @@ class Family:
     def __init__(self, rpc: Rpc, locator: Locator, ics: Ics) -> None:
         self.rpc = rpc
         self.locator = locator
+        self._kernel = locator.kernel
         self._ghosts = locator.ghosts
         self._ghosts.on_orphan = lambda ghost: self._tasks.spawn(self._end_orphan(ghost))
         self._settled: dict[int, asyncio.Event] = {}
@@ -80,15 +74,17 @@ class Family:
     def list_children(self, parent: int) -> list[Child]:
         """Return the children of a process of this node, wherever they are."""
         found = []
-        for pid in list_children(parent):
+        for pid in self._kernel.list_children(parent):
             ghost = self._ghosts.find(pid)
             away = ghost is not None and ghost.now.kind == Kind.PLACEHOLDER
             node = ghost.now.below if ghost and away else self.locator.node
-            with contextlib.suppress(OSError):
-                whose = read_caller(pid)
-                group, session = os.getpgid(pid), os.getsid(pid)
+            group, session = self._kernel.group_of(pid), self._kernel.session_of(pid)
+            with contextlib.suppress(ProcessLookupError):
+                whose = self._kernel.read_caller(pid)
                 uid, gid = whose.uids[0], whose.gids[0]
-                found.append(Child(pid, group, session, uid, gid, node, read_stops(pid)))
+                found.append(
+                    Child(pid, group, session, uid, gid, node, self._kernel.read_stops(pid))
+                )
         # A group's leader first: the others join it.
         return sorted(found, key=lambda child: child.group != child.pid)
 
@@ -109,7 +105,7 @@ class Family:
     async def _report_missing(self, ghost: Cell[Ghost], children: Collection[int]) -> None:
         """Report vanished children: a parent that ignores SIGCHLD gets no notice of their end."""
         await self._ghosts.wait_for(lambda: ghost.now.is_settled)
-        for pid in set(children) - set(list_children(ghost.now.pid)):
+        for pid in set(children) - set(self._kernel.list_children(ghost.now.pid)):
             self._ghosts.apply(ghost, life.on_child, pid, 0)
 
     def leave(self, parent: int) -> None:
@@ -122,11 +118,15 @@ class Family:
 
     def _retire(self, ghost: Cell[Ghost]) -> None:
         body = self.locator.bodies.find(ghost.now.pid)
-        if not ghost.now.start_time and ((body and body.now.runs) or is_stranger(ghost.now.pid)):
+        if not ghost.now.start_time and (
+            (body and body.now.runs) or self._kernel.is_stranger(ghost.now.pid)
+        ):
             # CRIU has not made the placeholder, and the child's stand-in or body has come instead.
             self._ghosts.apply(ghost, life.on_forget)
             return
-        self._ghosts.apply(ghost, life.on_retire, has_children=bool(list_children(ghost.now.pid)))
+        self._ghosts.apply(
+            ghost, life.on_retire, has_children=bool(self._kernel.list_children(ghost.now.pid))
+        )
 
     def _list_placeholders(self, parent: int) -> list[Cell[Ghost]]:
         return [ghost for ghost in self._ghosts.cells if ghost.now.stands_below(parent)]
@@ -135,7 +135,7 @@ class Family:
 
     def needs_ghost(self, pid: int, target: int) -> bool:
         """Return whether only its ghost could tell a body's parent of an end on `target`."""
-        parent = parent_of(pid)
+        parent = self._kernel.parent_of(pid)
         if ghost := self._ghosts.find(parent):
             return ghost.now.node != target
         if self.rpc.is_leaving:
@@ -144,7 +144,7 @@ class Family:
 
     async def pass_home(self, pid: int, home: int) -> None:
         """Leave the reports on a body to its home: the body's end here is not the child's end."""
-        ghost, told = self._ghosts.find(parent_of(pid)), 0
+        ghost, told = self._ghosts.find(self._kernel.parent_of(pid)), 0
         if ghost is None or not home:
             return
         # The parent may move while its node is asked.
@@ -156,7 +156,7 @@ class Family:
     def on_child_left(self, parent: int, pid: int, home: int) -> None:
         """Note that a child's home reports on the child from now on."""
         if (ghost := self._ghosts.find(pid)) and ghost.now.stands_below(parent):
-            has_children = bool(list_children(pid))
+            has_children = bool(self._kernel.list_children(pid))
             self._ghosts.apply(ghost, life.on_child_left, home, has_children=has_children)
 
     # -- a parent that comes ---------------------------------------------------------------------
@@ -176,12 +176,12 @@ class Family:
                     errno.EEXIST, f"others of its session are on node{self.locator.node}"
                 )
             # An earlier arrival may be below the parent's stand-in, which reaps a zombie.
-            is_reaped = parent in self.locator.stand_ins and is_ending(child.pid)
-            if parent_of(child.pid) == parent and not is_reaped:
+            is_reaped = parent in self.locator.stand_ins and self._kernel.is_ending(child.pid)
+            if self._kernel.parent_of(child.pid) == parent and not is_reaped:
                 here.append(child)
                 continue
             # The process that stood for the child may have been killed just now.
-            if Path(f"/proc/{child.pid}").exists() and not await wait_freed(child.pid):
+            if self._kernel.exists(child.pid) and not await self._kernel.wait_freed(child.pid):
                 raise FileExistsError(
                     errno.EEXIST,
                     f"its child {child.pid} is on node{self.locator.node} as an orphan: "
@@ -194,7 +194,7 @@ class Family:
                 # The child has moved on, and the parent is going to wait for this remnant.
                 self._ghosts.apply(ghost, life.on_claim, parent, child.node)
         for child in away:
-            new = Ghost(secrets.token_hex(8), child.pid, child.node, 0, users=Users(ended=True))
+            new = Ghost(self._kernel.make_id(), child.pid, child.node, 0, users=Users(ended=True))
             self._ghosts.add(life.on_claim(new, parent, child.node))
         lines = (
             f"{child.pid} {child.group} {child.session} {child.uid} {child.gid} {child.node}\n"
@@ -207,8 +207,8 @@ class Family:
         """Have a restored parent collect each stop and continuation of its children once."""
         away = {ghost.now.pid for ghost in self._list_placeholders(parent)}
         for child in children:
-            if child.stops and parent_of(child.pid) == parent:
-                restore_stops(child.pid, child.stops, is_placeholder=child.pid in away)
+            if child.stops and self._kernel.parent_of(child.pid) == parent:
+                self._kernel.restore_stops(child.pid, child.stops, is_placeholder=child.pid in away)
 
     def settle(self, parent: int, *, continues: bool) -> None:
         """Finish a parent's arrival; `continues` says whether the parent runs here."""
@@ -228,7 +228,7 @@ class Family:
         for child in request.children:
             status = self._ghosts.held_ends.get(child)
             # A later process may have the PID.
-            if status is not None and not Path(f"/proc/{child}").exists():
+            if status is not None and not self._kernel.exists(child):
                 change = messages.ChildChanged(pid, child, status)
                 self._tasks.spawn(self.rpc.tell(node, change))
 
@@ -272,7 +272,7 @@ class Family:
         if settled := self._settled.get(parent):
             await settled.wait()
         if (ghost := self._ghosts.find(pid)) and ghost.now.stands_below(parent):
-            raise_total(pid, request.usage)
+            self._kernel.raise_total(pid, request.usage)
             self._ghosts.apply(ghost, life.on_status, status)
             await self._ghosts.follow_change(ghost)
         elif is_final(status) and self.locator.find(parent) == self.locator.node:
@@ -293,12 +293,3 @@ class Family:
         for ghost in self._list_placeholders(request.parent):
             if ghost.now.below == call.node:
                 self._ghosts.apply(ghost, life.on_status, signal.SIGKILL)
-
-
-def list_children(parent: int) -> list[int]:
-    """Return the children here of a process of this node, of all its threads."""
-    found: list[int] = []
-    for path in Path(f"/proc/{parent}/task").glob("*/children"):
-        with contextlib.suppress(OSError):
-            found += map(int, read_text(path).split())
-    return found

@@ -11,26 +11,23 @@ import os
 import signal
 import time
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import TypeVar
 
 from ssi.common.errors import NodeLost
-from ssi.node.base import faults
 from ssi.node.base.caller import MAX_PID, read_caller, read_memory
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import find_start
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import inquiries
 from ssi.node.process.inquiries import NOBODY, Inquiry, Refusal, Reply, Signal, reply_to
-from ssi.node.process.jobcontrol import group_of, list_group, list_people, session_of
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.lineages import ARRIVES_S
 from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
 from ssi.node.process.location import Locator
-from ssi.node.process.signals import INFO_SIZE, MAX_SIGNAL, Sending, send
+from ssi.node.process.signals import INFO_SIZE, MAX_SIGNAL, Sending
 from ssi.node.userland.launcher import Launcher
 
 REMEMBERED = 1000
@@ -58,6 +55,7 @@ class Foreign:
         self._rpc = rpc
         self._launcher = launcher
         self._locator = locator
+        self._kernel = locator.kernel
         self._sent: dict[str, Reply] = {}
         """The results of sent signals, so that ssid sends no signal twice."""
         self.judges: dict[int, Judge] = {
@@ -115,7 +113,7 @@ class Foreign:
         return reply
 
     async def _answer_locate(self, request: inquiries.Locate) -> Reply:
-        return TAKEN if Path(f"/proc/{request.pid}").exists() else NOBODY
+        return TAKEN if self._kernel.exists(request.pid) else NOBODY
 
     def pass_on(
         self, answer: Callable[[R], Awaitable[Reply]]
@@ -171,7 +169,7 @@ class Foreign:
         if not number or Transit.FROZEN not in locator.transit_of(pid):
             return None
         killed = locator.bodies.find(pid) if number == signal.SIGKILL else None
-        reply = reply_to(lambda: send(request.sending)) if killed else None
+        reply = reply_to(lambda: self._kernel.send(request.sending)) if killed else None
         await locator.locate(pid, Transit.FROZEN | Transit.ARRIVING)
         return reply if killed and not killed.now.has_left and not locator.is_ghost(pid) else None
 
@@ -201,7 +199,7 @@ class Foreign:
         """Return whether the process that is meant has ended, and its PID is another's."""
         if not request.start_time or origin_of(request.pid) != self._locator.node:
             return False
-        return find_start(request.pid) != request.start_time
+        return self._kernel.find_start(request.pid) != request.start_time
 
     def is_here(self, call: HeldCall, pid: int) -> bool:
         """Return whether the kernel's own verdict is right: `pid` is the caller, or runs here.
@@ -211,7 +209,7 @@ class Foreign:
         # Not by the table: a new body can make calls before its launcher has reported its PID.
         if self._locator.find(pid) == self._locator.node or is_thread_of(call.thread, pid):
             return True
-        # A restarted ssid does not know which process CRIU is restoring.
+        # A restarted ssid knows only those restores that had finished.
         return is_restorer(call.thread)
 
     # -- signals ---------------------------------------------------------------------------------
@@ -230,7 +228,7 @@ class Foreign:
             return CONTINUE
         if not 0 <= number <= MAX_SIGNAL:
             return Verdict(error=errno.EINVAL)
-        sending = Sending(thread, thread, number, b"", read_caller(call.thread))
+        sending = Sending(thread, thread, number, b"", self._kernel.read_caller(call.thread))
         reply = await self.ask_where(self._make(inquiries.SignalThread, call, sending))
         return Verdict(error=reply.error)
 
@@ -273,7 +271,7 @@ class Foreign:
             return Verdict(error=errno.EINVAL)
         if info and is_forged(info):
             return Verdict(error=errno.EPERM)
-        sending = Sending(pid, thread, number, info, read_caller(call.thread))
+        sending = Sending(pid, thread, number, info, self._kernel.read_caller(call.thread))
         request = dataclasses.replace(self._make(Signal, call, sending), start_time=start_time)
         return await self._confirm(request, await self.ask_where(request))
 
@@ -284,7 +282,7 @@ class Foreign:
 
     async def _confirm(self, request: Signal, reply: Reply) -> Verdict:
         """Correct the ESRCH of a repeated request whose first signal has ended the receivers."""
-        faults.hit("signal-sent")
+        self._kernel.hit("signal-sent")
         if reply.error == errno.ESRCH and request.sending.number and self._rpc.has_repeated:
             sent = await self._rpc.ask_all(self._rpc.alive, inquiries.WasSent(request.once))
             if any(sent.values()):
@@ -299,14 +297,18 @@ class Foreign:
         return kind(sending.pid, sending, os.getsid(call.thread), once)
 
     async def _answer_signal(self, request: Signal) -> Reply:
-        if request.group and group_of(request.pid) != request.group:
+        if request.group and self._kernel.group_of(request.pid) != request.group:
             return NOBODY
-        return self._once(request, lambda: send(request.sending, session=request.session))
+        return self._once(
+            request, lambda: self._kernel.send(request.sending, session=request.session)
+        )
 
     async def _answer_signal_thread(self, request: inquiries.SignalThread) -> Reply:
         def to_thread() -> None:
-            pid = read_caller(request.sending.thread).pid
-            send(dataclasses.replace(request.sending, pid=pid), session=request.session)
+            pid = self._kernel.read_caller(request.sending.thread).pid
+            self._kernel.send(
+                dataclasses.replace(request.sending, pid=pid), session=request.session
+            )
 
         return self._once(request, to_thread)
 
@@ -329,7 +331,7 @@ class Foreign:
             return Verdict(error=errno.EINVAL)
         if group > MAX_PID:
             return Verdict(error=errno.ESRCH)
-        sending = Sending(group, 0, number, b"", read_caller(call.thread))
+        sending = Sending(group, 0, number, b"", self._kernel.read_caller(call.thread))
         request = self._make(inquiries.SignalGroup, call, sending)
         return await self._confirm(request, await self.signal_group(request))
 
@@ -357,9 +359,13 @@ class Foreign:
         # A command may have children before its ghost hears of the start.
         starting = (ghost.pid for ghost in locator.ghosts if ghost.starts)
         await asyncio.gather(
-            *(self._locate_started(pid) for pid in starting if group_of(pid) == sending.pid)
+            *(
+                self._locate_started(pid)
+                for pid in starting
+                if self._kernel.group_of(pid) == sending.pid
+            )
         )
-        members = list_group(sending.pid)
+        members = self._kernel.list_group(sending.pid)
         skipped = [
             pid
             for pid in members
@@ -368,10 +374,10 @@ class Foreign:
         others = {*skipped, *request.reached}
         real = [pid for pid in members if not (pid in others or locator.only_holds_pid(pid))]
         if sending.number == signal.SIGCONT:
-            locator.ghosts.resume(pid for pid in members if session_of(pid) == session)
+            locator.ghosts.resume(pid for pid in members if self._kernel.session_of(pid) == session)
         # A low PID means another process on each node.
         sent = Reply(reached=[pid for pid in real if origin_of(pid)])
-        reply = self._once(request, lambda: _send_to(real, sending, session), sent)
+        reply = self._once(request, lambda: _send_to(self._kernel, real, sending, session), sent)
         reply = reply.merge(Reply(errno.ESRCH, reached=request.reached, skipped=skipped))
         nodes = locator.nodes_of_group(sending.pid, members) - {locator.node, *request.visited}
         reply = await self._visit(nodes, request, reply)
@@ -382,10 +388,12 @@ class Foreign:
         """Do kill(-1): signal every permitted process on all nodes, except the nodes' own."""
         if not 0 <= number <= MAX_SIGNAL:
             return Verdict(error=errno.EINVAL)
-        sending = Sending(1, 0, number, b"", read_caller(call.thread))
+        sending = Sending(1, 0, number, b"", self._kernel.read_caller(call.thread))
         request = inquiries.SignalAll(sending)
         replies = [await self._rpc.ask_or(node, request, NOBODY) for node in self._rpc.others]
-        replies.append(reply_to(lambda: _send_to(self._list_all(sending.caller.pid), sending, 0)))
+        replies.append(
+            reply_to(lambda: _send_to(self._kernel, self._list_all(sending.caller.pid), sending, 0))
+        )
         errors = {reply.error for reply in replies}
         # As in the kernel, kill(-1) succeeds even if the caller may signal no process.
         return Verdict(error=errno.ESRCH if errors == {errno.ESRCH} else 0)
@@ -395,13 +403,13 @@ class Foreign:
             if self._rpc.is_coming(self._rpc.node):
                 return NOBODY
             await self._launcher.wait_connected()  # ssid has restarted
-        return reply_to(lambda: _send_to(self._list_all(0), request.sending, 0))
+        return reply_to(lambda: _send_to(self._kernel, self._list_all(0), request.sending, 0))
 
     def _list_all(self, caller: int) -> list[int]:
         spared = {caller, self._launcher.pid}
         return [
             pid
-            for pid in list_people()
+            for pid in self._kernel.list_people()
             if pid not in spared and not self._locator.only_holds_pid(pid)
         ]
 
@@ -427,14 +435,14 @@ def is_forged(info: bytes) -> bool:
     return code >= 0 or code == -6  # SI_TKILL
 
 
-def _send_to(pids: list[int], sending: Sending, session: int) -> None:
+def _send_to(kernel: LocalKernel, pids: list[int], sending: Sending, session: int) -> None:
     """Signal all of `pids`; as the kernel does, raise the last error only if every send fails."""
     failed: OSError = ProcessLookupError(errno.ESRCH, "no such process")
     sent = False
     for pid in pids:
         one = Sending(pid, 0, sending.number, sending.info, sending.caller)
         try:
-            send(one, session=session)
+            kernel.send(one, session=session)
             sent = True
         except OSError as error:
             failed = error

@@ -16,10 +16,7 @@ import secrets
 from collections.abc import Callable, Iterable
 
 from ssi.common.errors import ProtocolError, SsiError
-from ssi.node.base import exits, faults
-from ssi.node.base.caller import MAX_PID, read_caller
-from ssi.node.base.processes import kill, start_of
-from ssi.node.base.usage import raise_total, read_total
+from ssi.node.base.caller import MAX_PID
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
@@ -28,7 +25,7 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.porter.porter import Porter
 from ssi.node.process import messages
 from ssi.node.process.driver import Driver
-from ssi.node.process.jobcontrol import parent_of
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
 from ssi.node.process.lifecycle.ghost import BACK_S, Ghost, Phase, Sight
@@ -44,8 +41,6 @@ from ssi.node.process.orders import (
     parse_signal,
 )
 from ssi.node.process.recent import Recent
-from ssi.node.process.stops import read_stops
-from ssi.node.process.waking import is_stopped, look, wake
 from ssi.node.userland import local
 from ssi.node.userland.local import Output
 
@@ -63,8 +58,10 @@ class Ghosts(Driver[Ghost]):
     is killed, or is recognized when it connects.
     """
 
-    def __init__(self, cluster: Cluster, ics: Ics, porter: Porter, rpc: Rpc) -> None:
-        super().__init__(Ghost, "ghosts", rpc)
+    def __init__(
+        self, cluster: Cluster, ics: Ics, porter: Porter, rpc: Rpc, kernel: LocalKernel
+    ) -> None:
+        super().__init__(Ghost, "ghosts", rpc, kernel)
         self._porter = porter
         self._outputs: dict[Cell[Ghost], Output] = {}
         self._numbers = itertools.count(1)
@@ -117,13 +114,15 @@ class Ghosts(Driver[Ghost]):
                 self.lost.put(ghost.now.pid, ghost.now.start_time)
                 output.warn(f"onnode: node{ghost.now.node} was lost\r\n")
             case Do.WAKE | Do.RESUME:
-                wake(ghost.now.pid, quietly=effect is Do.WAKE)
-            case Do.KILL if look(ghost.now) is not Sight.NOTHING:
-                kill(ghost.now.pid)
+                self._kernel.wake(ghost.now.pid, quietly=effect is Do.WAKE)
+            case Do.KILL if self._kernel.look(ghost.now) is not Sight.NOTHING:
+                self._kernel.kill(ghost.now.pid)
             case Do.AWAIT_REAPED:
                 here = self._rpc.node
                 self._then(
-                    exits.wait_reaped(ghost.now.pid), ghost, lambda it: life.on_reaped(it, here)
+                    self._kernel.wait_reaped(ghost.now.pid),
+                    ghost,
+                    lambda it: life.on_reaped(it, here),
                 )
 
     def _tell(self, ghost: Cell[Ghost], output: Output, tell: Tell) -> None:
@@ -132,11 +131,11 @@ class Ghosts(Driver[Ghost]):
         output.order(pack_order(**tell._asdict()))
         if tell.order is Order.STATE:
             # Let the ghost run first: its parent waits for the ghost, not for ssid's other work.
-            os.sched_yield()
+            self._kernel.yield_cpu()
 
     def _poll(self, ghost: Cell[Ghost], poll: Poll) -> None:
         if ghost.now.poll == poll:
-            self.apply(ghost, life.on_seen, poll, look(ghost.now))
+            self.apply(ghost, life.on_seen, poll, self._kernel.look(ghost.now))
 
     # -- the ghost's connection ------------------------------------------------------------------
 
@@ -146,7 +145,7 @@ class Ghosts(Driver[Ghost]):
             # The previous ssid has missed the fork's report.
             self._pass_to(before, pid, before.now.left_by)
         ghost = self.find(pid)
-        if ghost and look(ghost.now) is Sight.NOTHING:
+        if ghost and self._kernel.look(ghost.now) is Sight.NOTHING:
             self.apply(ghost, life.on_end)
             return None
         return ghost
@@ -158,7 +157,9 @@ class Ghosts(Driver[Ghost]):
             for key, packed in self._calls.values():
                 if key == ghost.now.id:
                     output.order(packed)
-            self.apply(ghost, life.on_connect, ghost.now.start_time or start_of(ghost.now.pid))
+            self.apply(
+                ghost, life.on_connect, ghost.now.start_time or self._kernel.start_of(ghost.now.pid)
+            )
             # The caller's end ends this task. Until then, a stopped ghost may have to be woken.
             while True:
                 self._take_report(ghost, await request.inbox.receive_report(), request.uid)
@@ -175,7 +176,7 @@ class Ghosts(Driver[Ghost]):
             case Report.AWAKE:
                 self.apply(ghost, life.on_awake, number)
             case Report.KEEPER:
-                faults.hit("ghost-kept")
+                self._kernel.hit("ghost-kept")
                 self._pass_to(ghost, result, uid)
             case Report.SIGNAL:
                 # The ghost of an older root does not number its signals.
@@ -193,18 +194,18 @@ class Ghosts(Driver[Ghost]):
                 self.apply(ghost, life.on_alone)
 
     def _take_child(self, ghost: Cell[Ghost], pid: int, status: int) -> None:
-        is_child = parent_of(pid) == ghost.now.pid  # a ghost could name any process
-        if is_child and os.WIFSTOPPED(status) and (stops := read_stops(pid)):
+        is_child = self._kernel.parent_of(pid) == ghost.now.pid  # a ghost could name any process
+        if is_child and os.WIFSTOPPED(status) and (stops := self._kernel.read_stops(pid)):
             self.apply(ghost, life.on_child_stop, pid, status, stops.count)
         else:
-            usage = read_total(pid) if is_child and is_final(status) else ()
+            usage = self._kernel.read_total(pid) if is_child and is_final(status) else ()
             self.apply(ghost, life.on_child, pid, status, usage)
 
     def _pass_to(self, ghost: Cell[Ghost], pid: int, uid: int) -> None:
         """Make the fork `pid` the ghost, if the fork belongs to the reporting user `uid`."""
         try:
-            start_time = start_of(pid)
-            if self.find(pid) or read_caller(pid).uids[1] != uid:
+            start_time = self._kernel.start_of(pid)
+            if self.find(pid) or self._kernel.read_caller(pid).uids[1] != uid:
                 raise ProtocolError(f"{pid} as the keeper of {ghost.now.pid}")
         except (OSError, ValueError, IndexError):
             return  # the fork has just ended
@@ -227,7 +228,7 @@ class Ghosts(Driver[Ghost]):
         SIGCONT would drop the ^Z that a person types as soon as the body goes on.
         """
         for pid in pids:
-            if (ghost := self.find(pid)) and is_stopped(pid):
+            if (ghost := self.find(pid)) and self._kernel.is_stopped(pid):
                 self.apply(ghost, life.on_resume)
 
     async def send_home(self, ghost: Cell[Ghost], move: str) -> None:
@@ -236,8 +237,8 @@ class Ghosts(Driver[Ghost]):
 
         def is_awake() -> bool:
             # A ghost that stopped with the order unread would have no record, and never be woken.
-            if is_stopped(pid):
-                wake(pid)
+            if self._kernel.is_stopped(pid):
+                self._kernel.wake(pid)
                 return False
             return ghost.now.over or (ghost.now.connected and not ghost.now.stops)
 
@@ -319,9 +320,9 @@ class Ghosts(Driver[Ghost]):
             uid = -1
             if request.others or ghost.now.users.others:
                 with contextlib.suppress(ProcessLookupError):
-                    uid = read_caller(ghost.now.pid).uids[1]
+                    uid = self._kernel.read_caller(ghost.now.pid).uids[1]
             if ghost.now.body_node == call.node:
-                raise_total(ghost.now.pid, request.usage)
+                self._kernel.raise_total(ghost.now.pid, request.usage)
             self.apply(ghost, life.on_body_change, call.node, request, uid)
             await self.follow_change(ghost)
 

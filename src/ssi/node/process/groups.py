@@ -5,22 +5,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Iterable, Sequence
 
 from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base.caller import Pid
-from ssi.node.base.pids import origin_of, reserve
-from ssi.node.base.processes import list_pids
+from ssi.node.base.pids import origin_of
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.driver import Driver
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle import peer as life
 from ssi.node.process.lifecycle.effects import Effect
 from ssi.node.process.lifecycle.peer import Peer
 from ssi.node.process.lifecycle.table import Cell
+from ssi.node.process.recovery import Recovery
 from ssi.node.process.standins import StandIns
 
 POLL_S = 10.0
@@ -39,21 +39,28 @@ class ListGroups(Request[Sequence[Pid]], kind="groups-list"):
 class Groups(Driver[Peer]):
     """The numbers of this node's groups and sessions on other nodes, and the other way round."""
 
-    def __init__(self, rpc: Rpc, ics: Ics, bodies: Bodies, stand_ins: StandIns) -> None:
-        super().__init__(Peer, "peers", rpc)
+    def __init__(
+        self,
+        rpc: Rpc,
+        ics: Ics,
+        recovery: Recovery,
+        bodies: Bodies,
+        stand_ins: StandIns,
+        kernel: LocalKernel,
+    ) -> None:
+        super().__init__(Peer, "peers", rpc, kernel)
         self._bodies = bodies
         self._stand_ins = stand_ins
         bodies.report_groups = self.report
-        ics.serve(
-            GroupsUsed.answered_by(self._answer_used), ListGroups.answered_by(self._answer_list)
-        )
+        ics.serve(GroupsUsed.answered_by(self._answer_used))
+        recovery.serve(ListGroups.answered_by(self._answer_list))
 
     def _get_peer(self, node: int) -> Cell[Peer]:
         return self.get(str(node)) or self.add(Peer(str(node)))
 
     def _act(self, cell: Cell[Peer], effect: Effect) -> None:
         del cell, effect  # Do.RESERVE
-        reserve({number for peer in self for number in peer.used})
+        self._kernel.reserve({number for peer in self for number in peer.used})
 
     # -- on the members' node --------------------------------------------------------------------
 
@@ -61,10 +68,9 @@ class Groups(Driver[Peer]):
         """Return the foreign groups and sessions of the processes here that have no ghost."""
         skipped = self._stand_ins.pids | {body.pid for body in self._bodies.all}
         numbers: set[int] = set()
-        for pid in list_pids():
+        for pid in self._kernel.list_pids():
             if origin_of(pid) and pid not in skipped:
-                with contextlib.suppress(ProcessLookupError):
-                    numbers.update((os.getpgid(pid), os.getsid(pid)))
+                numbers.update((self._kernel.group_of(pid), self._kernel.session_of(pid)))
         return {number for number in numbers if origin_of(number) not in {0, self._rpc.node}}
 
     async def report(self) -> None:
@@ -80,7 +86,6 @@ class Groups(Driver[Peer]):
                     self.apply(peer, life.on_reported, new, listings)
 
     async def _answer_list(self, _: ListGroups, call: Call) -> list[int]:
-        await self._bodies.ready.wait()
         used = _select(call.node, self._list_foreign())
         self.apply(self._get_peer(call.node), life.on_list, used)
         return used

@@ -7,7 +7,6 @@ import asyncio
 import logging
 
 from ssi.common.errors import SsiError
-from ssi.node.base.processes import start_of
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
@@ -15,6 +14,7 @@ from ssi.node.process import messages
 from ssi.node.process.family import Family
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.orders import is_final
+from ssi.node.process.recovery import Recovery
 from ssi.node.process.waking import PROGRAM
 from ssi.node.userland.launcher import Launcher, Program
 
@@ -27,13 +27,14 @@ PREFIX = "ghost."
 class Held:
     """Starts held ghosts, and reports their changes."""
 
-    def __init__(self, family: Family, launcher: Launcher, ics: Ics) -> None:
+    def __init__(self, family: Family, launcher: Launcher, ics: Ics, recovery: Recovery) -> None:
         self._family = family
         self._ghosts = family.locator.ghosts
         self._launcher = launcher
         self._tasks = Tasks()
         self._in_order = asyncio.Lock()
         launcher.on_change = self._on_change
+        recovery.on_restart.append(self._on_restart)
         ics.serve(messages.HoldGhost.answered_by(self._answer))
 
     async def hold_all(self, node: int) -> None:
@@ -58,7 +59,7 @@ class Held:
             program = Program([PROGRAM, str(node), "its-command"], {}, pid=pid, uid=request.uid)
             try:
                 await self._launcher.start(key, program, [])
-                ghosts.apply(ghost, life.on_born, start_of(pid))
+                ghosts.apply(ghost, life.on_born, self._family.locator.kernel.start_of(pid))
             except OSError as error:
                 logger.error("no ghost for process %d of node%d: %s", pid, node, error)
                 ghosts.apply(ghost, life.on_forget)
@@ -66,8 +67,8 @@ class Held:
                 self._tasks.spawn(self._watch(key, pid))
         return ghosts.get(request.id) is not None
 
-    def take_over(self) -> None:
-        """Watch the held ghosts of an earlier ssid; the launcher must be connected."""
+    def _on_restart(self) -> None:
+        """Watch the held ghosts of an earlier ssid."""
         for key in self._launcher.keys:
             if key.startswith(PREFIX) and (job := self._launcher.job_of(key)):
                 self._tasks.spawn(self._watch(key, job[0]))

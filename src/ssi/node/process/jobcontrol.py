@@ -9,12 +9,11 @@ import fcntl
 import os
 import signal
 from collections.abc import Collection
+from pathlib import Path
 
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import join_masks, kill, list_userland, read_stat, read_status
-from ssi.node.base.smallfiles import closing_fd
-
-MOST_ANCESTORS = 32
+from ssi.node.base.smallfiles import closing_fd, read_text
 
 
 def list_people() -> list[int]:
@@ -75,13 +74,13 @@ def parent_of(pid: int) -> int:
         return 0
 
 
-def list_ancestors(pid: int, session: int) -> list[int]:
-    """Return the ancestors of a process, from its parent up to the session's leader."""
+def list_children(parent: int) -> list[int]:
+    """Return the children here of a process of this node, of all its threads."""
     found: list[int] = []
-    while pid != session and session_of(pid) == session and len(found) < MOST_ANCESTORS:
-        pid = parent_of(pid)
-        found.append(pid)
-    return found if pid == session else []
+    for path in Path(f"/proc/{parent}/task").glob("*/children"):
+        with contextlib.suppress(OSError):
+            found += map(int, read_text(path).split())
+    return found
 
 
 def _is_orphaned(group: int) -> bool:

@@ -10,7 +10,7 @@ from ssi.node.base.pids import origin_of
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.ghosts import Ghosts
 from ssi.node.process.groups import Groups
-from ssi.node.process.jobcontrol import group_of
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.transit import Transit, find_transit
 from ssi.node.process.standins import StandIns
 
@@ -23,9 +23,16 @@ class Locator:
     """
 
     def __init__(
-        self, node: int, ghosts: Ghosts, bodies: Bodies, stand_ins: StandIns, groups: Groups
+        self,
+        node: int,
+        ghosts: Ghosts,
+        bodies: Bodies,
+        stand_ins: StandIns,
+        groups: Groups,
+        kernel: LocalKernel,
     ) -> None:
         self.node = node
+        self.kernel = kernel
         self._groups = groups
         self.ghosts = ghosts
         self.bodies = bodies
@@ -125,7 +132,7 @@ class Locator:
         if self.nodes_of_group(group, []):
             return True
         known = {*self.ghosts.pids, *self.stand_ins.pids, *(b.pid for b in self.bodies.all)}
-        return group in known or any(group_of(pid) == group for pid in known)
+        return group in known or any(self.kernel.group_of(pid) == group for pid in known)
 
     def nodes_of_group(self, group: int, members: list[int]) -> set[int]:
         """Return the other nodes on which there may be members of a group.

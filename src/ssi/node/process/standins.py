@@ -15,21 +15,16 @@ import contextlib
 import dataclasses
 import itertools
 import logging
-import os
-import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from ssi.common.errors import SsiError
-from ssi.node.base import features
-from ssi.node.base.pids import any_pid, origin_of
-from ssi.node.base.processes import is_ending, kill
-from ssi.node.base.smallfiles import forget_file
+from ssi.node.base.pids import origin_of
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process.driver import Driver
-from ssi.node.process.jobcontrol import is_in_use, list_group, session_of
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle import standin as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll
 from ssi.node.process.lifecycle.standin import VISITORS, Phase, StandIn, User
@@ -67,8 +62,8 @@ class Place(NamedTuple):
 class StandIns(Driver[StandIn]):
     """All stand-ins of this node."""
 
-    def __init__(self, rpc: Rpc, launcher: Launcher) -> None:
-        super().__init__(StandIn, "standins", rpc)
+    def __init__(self, rpc: Rpc, launcher: Launcher, kernel: LocalKernel) -> None:
+        super().__init__(StandIn, "standins", rpc, kernel)
         self._launcher = launcher
         self._sockets = self._directory.with_name("standin-sockets")
         self._sockets.mkdir(mode=0o700, exist_ok=True)
@@ -79,6 +74,8 @@ class StandIns(Driver[StandIn]):
         """Called when a child of any stand-in stops, continues or ends (Launcher.on_change)."""
         self.on_end: Callable[[int], None] = lambda _pid: None
         """Called with the PID of a stand-in that ends, or has been killed."""
+        for one in self.cells:
+            self.hold(one.now.parent, one)
 
     def __contains__(self, pid: int) -> bool:
         return pid in self._by_pid
@@ -99,18 +96,16 @@ class StandIns(Driver[StandIn]):
 
     def devices_of(self, pid: int) -> int:
         """Return the node whose /dev a process here has; raises OSError."""
-        space = _mounts_of(pid)
+        space = self._kernel.mounts_of(pid)
         for one in self.cells:
             with contextlib.suppress(OSError):
-                if one.now.is_for_visitors and _mounts_of(one.now.found_by) == space:
+                if one.now.is_for_visitors and self._kernel.mounts_of(one.now.found_by) == space:
                     return one.now.devices
         return self._rpc.node
 
-    async def take_over(self) -> None:
-        """Connect to the previous ssid's stand-ins, whose bodies must have been entered."""
+    async def connect(self) -> None:
+        """Connect to the launcher, and to the stand-ins that are on record."""
         await self._launcher.wait_connected()
-        for one in self.cells:
-            self.hold(one.now.parent, one)
         await asyncio.gather(*map(self._connect, self.cells))
 
     # -- users -----------------------------------------------------------------------------------
@@ -160,13 +155,15 @@ class StandIns(Driver[StandIn]):
         if group in {0, session}:
             return
         has_stand_in = any(one.stands_for == group for one in self)
-        if has_stand_in or session not in map(session_of, list_group(group)):
+        if has_stand_in or session not in map(
+            self._kernel.session_of, self._kernel.list_group(group)
+        ):
             await self._have(user, group, place)
 
     async def _have(self, user: User, pid: int, place: Place) -> Cell[StandIn]:
         """Find or start the stand-in `pid` for `user`, 0 for the visitors'; raises SsiError."""
         key = str(pid) if pid else f"{VISITORS}{place.devices}"
-        if not pid or not features.SUBSTITUTES:
+        if not pid or not self._kernel.has_substitutes:
             return await self._have_as(key, user, place)
         if not self._needs_substitute(pid, place):
             try:
@@ -177,7 +174,7 @@ class StandIns(Driver[StandIn]):
         try:
             return await self._have_as(f"{pid}.{place.session}", user, place)
         except SsiError:
-            if is_in_use(pid):
+            if self._kernel.is_in_use(pid):
                 raise
         return await self._have_as(key, user, place)
 
@@ -185,14 +182,18 @@ class StandIns(Driver[StandIn]):
         """Return whether a process, a group, a session or an unfit stand-in has the number."""
         if one := self.get(str(pid)):
             is_bound = one.now.phase is Phase.LIVES and bool(origin_of(place.session))
-            return is_bound and not place.leads and session_of(pid) != place.session
-        return not is_ending(pid) if session_of(pid) else is_in_use(pid)
+            return is_bound and not place.leads and self._kernel.session_of(pid) != place.session
+        return (
+            not self._kernel.is_ending(pid)
+            if self._kernel.session_of(pid)
+            else self._kernel.is_in_use(pid)
+        )
 
     async def _have_as(self, key: str, user: User, place: Place) -> Cell[StandIn]:
         await self.wait_for(lambda: not ((one := self.get(key)) and one.now.phase is Phase.ENDING))
         if (one := self.get(key)) is None:
             new = StandIn(key, int(key) if key.isdigit() else 0, place.devices, leads=True)
-            if not is_ending(new.pid):
+            if not self._kernel.is_ending(new.pid):
                 raise SsiError(f"PID {new.pid} is taken")
             leads = new.stands_for in {0, place.session} or not origin_of(place.session)
             one = self.add(dataclasses.replace(new, leads=leads))
@@ -206,7 +207,7 @@ class StandIns(Driver[StandIn]):
     async def _fork(self, one: Cell[StandIn], place: Place) -> None:
         if one.now.is_for_visitors:
             program = Program(
-                [], {}, home_directory(one.now.devices), visitors=bool(features.MOUNTS)
+                [], {}, home_directory(one.now.devices), visitors=bool(self._kernel.has_mounts)
             )
         else:
             above = 0 if one.now.leads else self._find_above(one.now.stands_for, place)
@@ -221,20 +222,25 @@ class StandIns(Driver[StandIn]):
 
         async def request() -> int:
             # The request may wait for the launcher until after the timeout.
-            with _listen(self._path_of(one)) as listener:
+            with self._kernel.listen(self._path_of(one)) as listener:
                 return await parent.start(one.now.job, program, [listener.fileno()])
 
-        with any_pid(self._rpc.node, one.now.pid):
+        with self._kernel.any_pid(self._rpc.node, one.now.pid):
             start = self._tasks.spawn(request())
             if not await wait_at_most(START_S, asyncio.shield(start)):
-                self._tasks.spawn(_kill_late(start))
+                self._tasks.spawn(self._kill_late(start))
                 raise TimeoutError
+
+    async def _kill_late(self, start: Awaitable[int]) -> None:
+        """Kill a stand-in that has lost its record when its parent forks it at last."""
+        with contextlib.suppress(OSError, SsiError):  # any failure of the start leaves no process
+            self._kernel.kill(await start)
 
     def _find_above(self, pid: int, place: Place) -> int:
         """Return the parent for a stand-in, which the real process may replace later."""
         above = dict(itertools.pairwise(place.parents)).get(pid, place.session)
         # A process that is here itself has no stand-in.
-        is_here = not self.get(str(above)) and Path(f"/proc/{above}").exists()
+        is_here = not self.get(str(above)) and self._kernel.exists(above)
         return place.session if is_here else above
 
     async def _connect(
@@ -244,7 +250,9 @@ class StandIns(Driver[StandIn]):
         children: Mapping[str, int] | None = None,
     ) -> None:
         """Connect to a stand-in. Start it first at `place`, or name its `children` afterwards."""
-        client = self._clients[one] = Launcher(self._rpc.node, Path(self._path_of(one)))
+        client = self._clients[one] = self._kernel.make_client(
+            self._rpc.node, Path(self._path_of(one))
+        )
         client.on_change = self.on_change
         try:
             if place:
@@ -255,7 +263,7 @@ class StandIns(Driver[StandIn]):
                 client.adopt(children)
         except (OSError, SsiError) as error:
             if client.pid and isinstance(error, TimeoutError):
-                kill(one.now.pid or client.pid)
+                self._kernel.kill(one.now.pid or client.pid)
             client.close()
             if not place:
                 logger.warning(
@@ -282,7 +290,7 @@ class StandIns(Driver[StandIn]):
                 self._tasks.spawn(self._end(cell))
             case Do.REMOVE:
                 del self._clients[cell]
-                forget_file(self._path_of(cell))
+                self._kernel.forget_file(self._path_of(cell))
                 self.leave(cell)
 
     def _orphan_below(self, one: Cell[StandIn]) -> None:
@@ -298,7 +306,7 @@ class StandIns(Driver[StandIn]):
         if not await wait_at_most(END_S, parent.wait(one.now.job)):
             logger.warning("stand-in %d does not end, and is killed", one.now.pid)
             if pid := parent.pid_of(one.now.job):
-                kill(pid)
+                self._kernel.kill(pid)
             if not await wait_at_most(KILLED_S, parent.wait(one.now.job)):
                 logger.error("stand-in %d cannot be killed", one.now.pid)
                 self.apply(one, life.on_survive)
@@ -357,27 +365,9 @@ class StandIns(Driver[StandIn]):
         one = self.add(StandIn(was.now.id, was.now.pid, was.now.devices, was.now.leads, parent))
         self.hold(parent, one)
         self._tasks.spawn(self._connect(one, children=children))
-        return _listen(self._path_of(one)).detach()
+        return self._kernel.listen(self._path_of(one)).detach()
 
 
 def _list_below(one: Cell[StandIn]) -> list[Cell[StandIn]]:
     """Return the stand-ins among the users."""
     return [user for user in one.now.users if isinstance(user.now, StandIn)]
-
-
-async def _kill_late(start: Awaitable[int]) -> None:
-    """Kill a stand-in that has lost its record when its parent forks it at last."""
-    with contextlib.suppress(OSError, SsiError):
-        kill(await start)
-
-
-def _listen(path: str) -> socket.socket:
-    forget_file(path)
-    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    listener.bind(path)
-    listener.listen()
-    return listener
-
-
-def _mounts_of(pid: int) -> int:
-    return os.stat(f"/proc/{pid}/ns/mnt").st_ino  # noqa: PTH116 - a Path would take as long

@@ -13,24 +13,24 @@ from ssi.node.process import driver
 from ssi.node.process.lifecycle.peer import Peer
 
 
-def test_an_unfinished_replacement_is_no_record(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(driver, "DIRECTORY", tmp_path)
+def test_an_unfinished_replacement_is_no_record(tmp_path: Path) -> None:
     directory = tmp_path / "peers"
     directory.mkdir()
     for name, used in (("2", 7), ("2.partial", 8)):
         (directory / name).write_bytes(wire.encode(Peer("2", used=frozenset({used})).dump()))
-    assert [peer.used for peer in driver.Driver(Peer, "peers", Mock())] == [{7}]
+    assert [
+        peer.used for peer in driver.Driver(Peer, "peers", Mock(), Mock(directory=tmp_path))
+    ] == [{7}]
     assert [path.name for path in directory.iterdir()] == ["2"]
 
 
 @pytest.mark.parametrize("text", ['{"id": "3", "us', '{"id": "3", "used": 7}\n'])
-def test_an_unreadable_record_is_logged_and_the_others_count(tmp_path, monkeypatch, caplog, text):
-    monkeypatch.setattr(driver, "DIRECTORY", tmp_path)
+def test_an_unreadable_record_is_logged_and_the_others_count(tmp_path, caplog, text):
     (directory := tmp_path / "peers").mkdir()
     (directory / "2").write_bytes(wire.encode(Peer("2").dump()))
     (directory / "3").write_text(text)
-    assert [peer.id for peer in driver.Driver(Peer, "peers", Mock())] == ["2"]
+    assert [peer.id for peer in driver.Driver(Peer, "peers", Mock(), Mock(directory=tmp_path))] == [
+        "2"
+    ]
     assert caplog.messages == [f"the record {directory}/3 is dropped"]
     assert not (directory / "3").exists()

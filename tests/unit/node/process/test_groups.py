@@ -9,7 +9,7 @@ import pytest
 from ssi.common.errors import SsiError
 from ssi.node.base.pids import first_pid
 from ssi.node.cluster import rpc
-from ssi.node.process import driver, groups
+from ssi.node.process import groups
 
 GROUP = first_pid(1) + 7
 ERROR = SsiError("too many open files")
@@ -22,11 +22,10 @@ ERROR = SsiError("too many open files")
 )
 def test_only_an_answer_or_a_death_frees_a_number(tmp_path, monkeypatch, answers, lives, stays):
     reserved, cluster = [], Mock(node=1)
-    monkeypatch.setattr(driver, "DIRECTORY", tmp_path)
-    monkeypatch.setattr(groups, "reserve", reserved.append)
+    kernel = Mock(directory=tmp_path, reserve=reserved.append)
     monkeypatch.setattr(rpc, "AFTER_ERRORS_S", (0,))
     ics = Mock(ask=AsyncMock(side_effect=[[GROUP], *answers]))
-    home = groups.Groups(rpc.Rpc(cluster, ics), ics, Mock(), Mock())
+    home = groups.Groups(rpc.Rpc(cluster, ics), ics, Mock(), Mock(), Mock(), kernel)
     cluster.known.view.alive = {1, 2}
     asyncio.run(home.ask(2))
     assert reserved == [{GROUP}]

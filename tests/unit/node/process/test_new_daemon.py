@@ -32,12 +32,9 @@ def test_a_device_is_not_denied(monkeypatch):
     assert stat.S_ISCHR(found.info.mode)
 
 
-def test_a_signal_to_all_spares_the_launcher(monkeypatch):
-    signalled = []
-    monkeypatch.setattr(foreign, "list_people", lambda: [os.getpid(), 7])
-    monkeypatch.setattr(foreign, "_send_to", lambda pids, *_: signalled.extend(pids))
-    asked = object.__new__(foreign.Foreign)
-    asked._launcher, asked._rpc = LateLauncher(), RPC
-    asked._locator = Mock(only_holds_pid=lambda _: False)
+def test_a_signal_to_all_spares_the_launcher():
+    kernel = Mock(list_people=lambda: [os.getpid(), 7])
+    locator = Mock(kernel=kernel, only_holds_pid=lambda _: False)
+    asked = foreign.Foreign(Mock(), RPC, LateLauncher(), locator, Mock())
     asyncio.run(asked._answer_signal_all(Mock(), None))
-    assert signalled == [7]
+    assert [call.args[0].pid for call in kernel.send.call_args_list] == [7]

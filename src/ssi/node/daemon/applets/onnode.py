@@ -9,26 +9,24 @@ import errno
 import logging
 import os
 import re
-import secrets
 import signal
 from collections.abc import Iterator, Mapping, Sequence
 
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, UsageError
-from ssi.node.base.caller import parse_caller, read_limits
+from ssi.node.base.caller import parse_caller
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import NICE, START, read_stat, read_status
+from ssi.node.base.processes import NICE, START, read_status
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.daemon.applets.command import Invocation, Parser, applet, command
-from ssi.node.migration.space import ProcessSpace
-from ssi.node.process.confinement import find_for_start
-from ssi.node.process.descriptors import MOST, Calm, Descriptor, describe, list_inherited
-from ssi.node.process.family import list_children
+from ssi.node.process.descriptors import MOST, Calm, Descriptor, describe
+from ssi.node.process.jobcontrol import list_children
 from ssi.node.process.lifecycle.ghost import Ghost, Phase, on_end, on_forget
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.messages import StartBody, StartFailure
 from ssi.node.process.orders import Hello, Order, Report, pack_order, parse_hello, parse_report
 from ssi.node.process.pins import pin_process
+from ssi.node.process.wiring import ProcessTable
 from ssi.node.services.leveller.service import Leveller
 from ssi.node.userland.local import Output, Request
 from ssi.node.userland.runner import NOT_EXECUTABLE, NOT_FOUND, Piece, encoding
@@ -61,14 +59,15 @@ class MayRun(SsiError):
 class Onnode:
     """The command, by all its names."""
 
-    def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace, leveller: Leveller) -> None:
+    def __init__(self, cluster: Cluster, ics: Ics, table: ProcessTable, leveller: Leveller) -> None:
         self._leveller = leveller
         self._cluster = cluster
         self._ics = ics
-        self._ghosts = space.ghosts
-        self._stand_ins = space.locator.stand_ins
-        self._launcher = space.launcher
-        self._porter = space.porter
+        self._ghosts = table.ghosts
+        self._stand_ins = table.locator.stand_ins
+        self._launcher = table.launcher
+        self._porter = table.porter
+        self._kernel = table.locator.kernel
 
     async def run(self, request: Request, output: Output, options: argparse.Namespace) -> int:
         """Make the caller the ghost of its command."""
@@ -114,9 +113,9 @@ class Onnode:
             raise NotStarted(f"node{node} is not up", hint="`cluster -v` shows the nodes")
         if not known and not request.cwd:
             raise NotStarted("the current directory is gone", hint="go to another, as with `cd`")
-        fields = read_stat(request.pid)
+        fields = self._kernel.read_stat(request.pid)
         ghost = known or self._ghosts.add(
-            Ghost(secrets.token_hex(8), request.pid, node, int(fields[START]), Phase.STARTING)
+            Ghost(self._kernel.make_id(), request.pid, node, int(fields[START]), Phase.STARTING)
         )
         try:
             async with encoding(request, command) as pieces:
@@ -140,7 +139,7 @@ class Onnode:
         return 0
 
     async def _describe_opened(self, pid: int) -> list[Descriptor]:
-        opened = list_inherited(pid)
+        opened = self._kernel.list_inherited(pid)
         if _calm.has_all(opened):
             return describe(pid, opened)
 
@@ -175,7 +174,7 @@ class Onnode:
         parent, group, session, tty = map(int, fields[1:5])
         if (above := self._stand_ins.find(parent)) and above.now.is_substitute:
             parent = above.now.stands_for
-        status = read_status(pid)
+        status = self._kernel.read_status(pid)
         first, rest = pieces
         start = StartBody(
             ghost.now.id,
@@ -185,7 +184,7 @@ class Onnode:
             session,
             tty,
             int(fields[NICE]),
-            read_limits(pid),
+            self._kernel.read_limits(pid),
             status.get("NoNewPrivs") == ["1"],
             hello.blocked,
             hello.ignored & ~(1 << (signal.SIGKILL - 1)),
@@ -215,7 +214,7 @@ class Onnode:
 
     def _find_losses(self, start: StartBody, status: Mapping[str, list[str]]) -> Iterator[str]:
         """Yield the reasons why a command must not start on another node."""
-        yield from find_for_start(
+        yield from self._kernel.find_for_start(
             start.caller.pid, self._stand_ins.visitors, is_asked=not start.named
         )
         if len(start.descriptors) > MOST:
@@ -282,7 +281,7 @@ def _add_arguments(parser: Parser) -> None:
 @command("fast", f"Run CMD on {LEAST} {AS_HERE}", _add_arguments)
 @applet("place")
 async def _onnode(call: Invocation) -> int:
-    onnode = Onnode(call.cluster, call.ics, call.space, call.leveller)
+    onnode = Onnode(call.cluster, call.ics, call.space.table, call.leveller)
     if call.request.name == "place":
         return await onnode.place(call.request, call.output)
     return await onnode.run(call.request, call.output, call.options)

@@ -15,7 +15,7 @@ from pathlib import Path
 from ssi.node.migration.files.locks import list_locks
 from ssi.node.process.descriptors import find_sharers, list_open
 from ssi.node.process.device import PATH, duplicated
-from ssi.node.process.family import list_children
+from ssi.node.process.jobcontrol import list_children
 
 
 def find_losses(pid: int) -> Iterator[str]:

@@ -140,17 +140,19 @@ class Barrier:
                     connection, _ = await accept(server)
                     attend(group, connection, self._attend(connection))
 
+    async def ask(self, question: Question, number: int, move: str, asker: int) -> Answer:
+        """Return the answer to a question of process `asker`."""
+        if asked := self.moves.get(move):
+            return await asked(question, number, asker)
+        logger.warning("%s of an unknown move %r", question.name, move)
+        return Answer(_UNKNOWN.get(question, Verdict.REFUSED))
+
     async def _attend(self, connection: socket.socket) -> None:
         loop = asyncio.get_running_loop()
         with connection:
             try:
                 question, number, move = parse_request(await loop.sock_recv(connection, 4096))
-                asked = self.moves.get(move)
-                if asked:
-                    answer = await asked(question, number, read_peer(connection).pid)
-                else:
-                    logger.warning("%s of an unknown move %r", question.name, move)
-                    answer = Answer(_UNKNOWN.get(question, Verdict.REFUSED))
+                answer = await self.ask(question, number, move, read_peer(connection).pid)
                 await self._send(connection, answer)
             except (ProtocolError, OSError) as error:
                 logger.warning("a move's plugin: %s", error)

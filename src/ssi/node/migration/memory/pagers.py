@@ -134,6 +134,7 @@ class Pagers:
         """The pagers, by the names of their moves."""
         self._tasks = Tasks()
         cluster.on_change.append(self._check_for_losses)
+        self._load()
 
     def add_keeper(self, pid: int) -> None:
         """Hide a keeper until its end."""
@@ -182,7 +183,7 @@ class Pagers:
             if pager.source not in now.view.alive:
                 pager.signal(signal.SIGUSR1)
 
-    def take_over(self) -> None:
+    def _load(self) -> None:
         """Find the pagers and keepers that earlier ssids have started."""
         KEPT.mkdir(mode=0o700, exist_ok=True)
         for path in KEPT.iterdir():

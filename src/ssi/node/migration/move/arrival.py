@@ -13,14 +13,16 @@ from collections.abc import Awaitable
 from pathlib import Path
 
 from ssi.common import wire
-from ssi.node.base.smallfiles import read_text, write_bytes
+from ssi.node.base.smallfiles import read_text
 from ssi.node.migration.criu import criu
-from ssi.node.migration.criu.watched import Watched, spent, wait_first
-from ssi.node.migration.files.locks import Locks, find_waiting, list_locks, list_takers
+from ssi.node.migration.criu.watched import Watched, wait_first
+from ssi.node.migration.files.locks import Locks, find_waiting, list_takers
+from ssi.node.migration.move.imaging import Criu
 from ssi.node.migration.move.protocol import Outcome, TargetStep
 from ssi.node.migration.move.spec import File, Spec
 from ssi.node.migration.move.stages import Progress
 from ssi.node.process.bodies import Bodies
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.ghost import Ghost
 from ssi.node.process.lifecycle.standin import StandIn
@@ -77,6 +79,7 @@ class Stood:
 class Arrival(Progress):
     """One process on its way here."""
 
+    _criu: Criu
     directory: Path
     source: int
     """The node that the process leaves."""
@@ -169,7 +172,7 @@ class Arrival(Progress):
         `end` completes when the task that CRIU turns into the process has ended.
         """
         words = [end, self.wait(Stage.READY)]
-        still = await wait_first(words, lambda: spent(self.pid, self.criu_pid))
+        still = await wait_first(words, lambda: self._criu.spent(self.pid, self.criu_pid))
         if self.stage == Stage.READY:
             if self.takers:
                 await locks.wait_queued(self.takers)
@@ -182,25 +185,27 @@ class Arrival(Progress):
             )
 
     @classmethod
-    def find(cls, directory: Path) -> Arrival | None:
+    def find(cls, calls: Criu, directory: Path) -> Arrival | None:
         """Return the arrival that an earlier ssid has saved, without its body."""
         try:
             saved = json.loads(read_text(directory / RECORD))
         except (OSError, ValueError):
             return None
-        arrival = cls(directory, saved["source"], wire.get(saved, "spec", Spec))
+        arrival = cls(calls, directory, saved["source"], wire.get(saved, "spec", Spec))
         arrival.step = TargetStep.AWAIT_AGAIN
         if saved["criu"]:
-            arrival.restorer = Watched.find(*saved["criu"])
+            arrival.restorer = calls.watch_again(*saved["criu"])
         if arrival.spec.locks:
             waiting = {pid for pid, _, _ in find_waiting()}
-            arrival.takers = [Watched(pid) for pid in list_takers(directory.name) if pid in waiting]
+            arrival.takers = [
+                calls.watch(pid) for pid in list_takers(directory.name) if pid in waiting
+            ]
         return arrival
 
-    def save(self) -> None:
+    def save(self, kernel: LocalKernel) -> None:
         """Record for the next ssid that the process is ready."""
         saved = {"source": self.source, "spec": self.spec, "criu": self.restorer}
-        write_bytes(self.directory / RECORD, wire.encode(saved))
+        kernel.write_line(self.directory / RECORD, wire.encode(saved))
 
     async def has_locks(self) -> bool:
         """Wait until all takers have ended; return whether the process has its locks."""
@@ -208,7 +213,7 @@ class Arrival(Progress):
             return True
         for taker in self.takers:
             await taker.ended.wait()
-        has = {(lock.kind, lock.inode) for lock in list_locks(self.pid)}
+        has = {(lock.kind, lock.inode) for lock in self._criu.list_locks(self.pid)}
         lacks = [lock for lock in self.spec.locks if (lock.kind, lock.inode) not in has]
         for lock in lacks:
             logger.error("process %d is killed, having lost its lock of %s", self.pid, lock.path)

@@ -10,47 +10,31 @@ import errno
 import functools
 import logging
 import os
-import shutil
 from pathlib import Path
 
 from ssi.common.errors import ProtocolError, SsiError
-from ssi.node.base import faults
-from ssi.node.base.pids import any_pid
-from ssi.node.base.processes import kill
 from ssi.node.base.smallfiles import closing_fd, on_failure
 from ssi.node.base.tasks import Tasks
-from ssi.node.base.usage import raise_usage
 from ssi.node.base.waiting import close_by_thread
-from ssi.node.cluster.ics import landing
-from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
-from ssi.node.migration.criu import criu, rewrite
-from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict
-from ssi.node.migration.criu.cpu import check_instructions
+from ssi.node.migration.criu import criu
+from ssi.node.migration.criu.barrier import Answer, Question, Verdict
 from ssi.node.migration.criu.criu import TransferMode
-from ssi.node.migration.criu.watched import Watched
-from ssi.node.migration.files.locks import Locks, end_takers
-from ssi.node.migration.memory import capacity, transfer
-from ssi.node.migration.memory.pagers import Pagers
 from ssi.node.migration.move import messages
 from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, Stage
+from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.reception import Reception
-from ssi.node.migration.move.room import check_room
 from ssi.node.migration.move.spec import File, Spec
 from ssi.node.migration.move.standing import Standing
-from ssi.node.objects.connections.connections import Connections
-from ssi.node.objects.relay.relays import Relays
 from ssi.node.objects.relay.saved import path_of
 from ssi.node.process import flocks
 from ssi.node.process.bodies import FD_MASK
 from ssi.node.process.descriptors import open_on_root
-from ssi.node.process.device import Device
-from ssi.node.process.family import Family, list_children
-from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.lifecycle.body import Body, on_drop
 from ssi.node.process.lifecycle.ghost import Kind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.transit import Transit
+from ssi.node.process.wiring import ProcessTable
 from ssi.node.userland.launcher import LEADS, Program
 
 logger = logging.getLogger(__name__)
@@ -66,68 +50,59 @@ class Arrivals:
 
     An arrival is saved before the source hears that the copy is ready, and the record stays until
     CRIU has the verdict. So the next ssid can await the verdict on each saved arrival, and end all
-    others. No arrival begins before `take_over` has sorted them out.
+    others. No arrival begins before the recovery is over.
     """
 
-    def __init__(
-        self,
-        family: Family,
-        device: Device,
-        relays: Relays,
-        barrier: Barrier,
-        pagers: Pagers,
-        connections: Connections,
-        ics: Ics,
-    ) -> None:
-        self._connections = connections
-        self._rpc = family.rpc
-        self._locks = Locks(family.rpc, ics)
-        self._locator = locator = family.locator
-        self._bodies = locator.bodies
-        self._ghosts = locator.ghosts
-        self._family = family
-        self._device = device
-        self._relays = relays
-        self._barrier = barrier
-        self._pagers = pagers
-        self._standing = Standing(locator, pagers, self._locks)
-        self._reception = Reception(family.rpc, ics, self._settle, self._end)
-        self._inherited = list(capacity.DIRECTORY.glob("*"))
-        """The previous ssid's directories; a checkpoint may add its own before `take_over`."""
+    def __init__(self, table: ProcessTable, equipment: Equipment) -> None:
+        self._rpc = table.rpc
+        self._locator = table.locator
+        self._kernel = table.locator.kernel
+        self._bodies = table.bodies
+        self._ghosts = table.ghosts
+        self._family = table.family
+        self._criu = equipment.criu
+        self._connections = equipment.connections
+        self._locks = equipment.locks
+        self._device = equipment.device
+        self._relays = equipment.relays
+        self._barrier = equipment.barrier
+        self._pagers = equipment.pagers
+        self._standing = Standing(table.locator, equipment)
+        self._reception = Reception(table.rpc, table.recovery, self._settle, self._end)
         self._tasks = Tasks()
-        ics.serve(messages.Arrive.answered_by(self._answer_arrive))
+        self._unrecorded: list[Path] = []
+        """The directories of the previous ssid's arrivals that were not ready."""
+        self._load()
+        table.recovery.serve(messages.Arrive.answered_by(self._answer_arrive))
 
     @property
     def moves(self) -> set[str]:
         """The moves that are under way."""
         return set(self._reception.all)
 
-    async def take_over(self) -> None:
-        """Await the verdict on the previous ssid's ready arrivals; end its other arrivals.
-
-        The bodies have been found.
-        """
-        lost = []
-        for directory in self._inherited:
-            arrival = Arrival.find(directory)
+    def _load(self) -> None:
+        for directory in sorted(self._criu.arrivals.glob("*")):
+            arrival = Arrival.find(self._criu, directory)
             if arrival is None:
-                lost.append(directory)
+                self._unrecorded.append(directory)
                 continue
             body = self._bodies.get(arrival.spec.ghost)
             arrival.body = body if body and body.now.is_new else None
+            self._locator.begin_arrival(arrival, [arrival.pid])
             self._add(arrival)
-        # A held process may continue, and leave `all`, while another body is ended.
+
+    async def end_unrecorded(self) -> None:
+        """End the previous ssid's arrivals that were not ready; the others wait meanwhile."""
         held = [arrival.body for arrival in self._reception.all.values()]
         for body in self._bodies.arriving:
             if body not in held:
                 # The body must end before the process can arrive again.
                 await self._end_body(body)
-        for directory in lost:
+        for directory in self._unrecorded:
             if (directory / GIVEN_UP).exists():
                 self._reception.lost.append(directory.name)
             await self._end_helpers(directory.name)
-            shutil.rmtree(directory, ignore_errors=True)
-        self._reception.ready.set()
+            self._criu.remove_directory(directory)
 
     def _add(self, arrival: Arrival) -> None:
         self._reception.add(arrival)
@@ -137,17 +112,16 @@ class Arrivals:
         move = request.move
         if not move.isalnum():
             raise SsiError(f"a move called {move!r:.60}")
-        await self._reception.ready.wait()
         self._rpc.check_stays()
-        await criu.learn_kernel()
-        check_instructions(request.instructions, call.node, self._rpc.node)
+        await self._criu.learn_kernel()
+        self._criu.check_instructions(request.instructions, call.node, self._rpc.node)
         lazy = request.mode == TransferMode.LATER
-        capacity.check(request.pages, self._pagers.count_missing(), lazy=lazy)
-        directory = capacity.make(move)
-        with on_failure(lambda: shutil.rmtree(directory, ignore_errors=True)):
+        self._criu.check_capacity(request.pages, self._pagers.count_missing(), lazy=lazy)
+        directory = self._criu.make_directory(move)
+        with on_failure(lambda: self._criu.remove_directory(directory)):
             spec = await self._receive(request, call, directory)
             self._rpc.check_stays()
-        arrival = Arrival(directory, call.node, spec, lazy=lazy)
+        arrival = Arrival(self._criu, directory, call.node, spec, lazy=lazy)
         self._add(arrival)
         await arrival.wait_settled()
         if arrival.failure:
@@ -156,10 +130,10 @@ class Arrivals:
     async def _settle(self, arrival: Arrival) -> None:
         """Restore and hold the process, and record the arrival; raises CannotMove."""
         pid, spec = arrival.pid, arrival.spec
-        faults.hit("arrival-begun")
-        rewrite.set_clocks(arrival.directory, spec.clocks.now())
+        self._kernel.hit("arrival-begun")
+        self._criu.set_clocks(arrival.directory, spec.clocks.now())
         await self._locks.check(spec.locks)
-        check_room(pid, arrival.directory)
+        self._criu.check_room(pid, arrival.directory)
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
         await self._wait_children(pid)
         # CRIU looks at the process in /proc.
@@ -167,11 +141,11 @@ class Arrivals:
         await self._locator.notify_move(pid)
         # A stand-in would reap a child that ends after the placeholders are chosen.
         async with self._standing.holding_children(arrival):
-            with rewrite.lifting_signal_limit(pid, arrival.directory):
+            with self._criu.lifting_signal_limit(pid, arrival.directory):
                 await self._restore_with_children(arrival)
         self._family.restore_stops(pid, spec.children)
-        arrival.save()
-        faults.hit("arrival-ready", arrival.criu_pid)
+        arrival.save(self._kernel)
+        self._kernel.hit("arrival-ready", arrival.criu_pid)
 
     async def _wait_children(self, pid: int) -> None:
         """Wait until no child is leaving, or raise CannotMove: the child may wait for this move.
@@ -180,7 +154,7 @@ class Arrivals:
         """
 
         def all_stay() -> bool:
-            phases = map(self._locator.transit_of, list_children(pid))
+            phases = map(self._locator.transit_of, self._kernel.list_children(pid))
             return not any(Transit.FROZEN in one for one in phases)
 
         await self._bodies.wait_for(
@@ -196,9 +170,9 @@ class Arrivals:
             away = await self._family.expect(pid, spec.children, arrival.directory)
         except OSError as error:
             raise criu.CannotMove(error.strerror or "its children have no place") from error
-        highest = max(rewrite.find_highest(arrival.directory), *(child.pid for child in away), 0)
+        highest = max(self._criu.find_highest(arrival.directory), *(child.pid for child in away), 0)
         # Threads and children of the process may have PIDs of any node.
-        with any_pid(self._locator.node, highest):
+        with self._kernel.any_pid(self._locator.node, highest):
             if ghost := self._ghosts.find(pid):
                 await self._standing.restore(arrival, ghost)
             elif spec.home == self._locator.node:
@@ -210,30 +184,18 @@ class Arrivals:
 
     async def _receive(self, request: messages.Arrive, call: Call, directory: Path) -> Spec:
         """Receive images and pages into a directory; return the process's description."""
-        mode, ghost = request.mode, self._ghosts.find(request.pid)
+        ghost = self._ghosts.find(request.pid)
         takes_place = ghost is not None and ghost.now.kind == Kind.PLACEHOLDER
         try:
-            with landing.Landing(self._locator.node, call.node) as place:
+            with self._criu.listen(self._locator.node, call.node) as place:
                 await call.send(messages.Expected(place.describe(), takes_place))
                 connection = await place.accept()
             with connection:
-                if mode == TransferMode.LATER:
-                    await transfer.alone(connection, transfer.receive_images, directory)
-                else:
-                    own, apart = request.own, mode == TransferMode.AT_ONCE
-                    receive = functools.partial(transfer.receive_all, expected=own, apart=apart)
-                    came = await transfer.alone(connection, receive, directory)
-                    logger.info(
-                        "move %s: %d pages in %.4f s, the first after %.4f s",
-                        directory.name,
-                        came.pages,
-                        came.seconds,
-                        came.read,
-                    )
+                await self._criu.receive_images(connection, directory, request)
                 spec = await call.receive(Spec)
                 if spec is None:
                     raise ProtocolError("a move without a description")
-                if mode == TransferMode.LATER:
+                if request.mode == TransferMode.LATER:
                     self._pagers.start(directory, spec.pid, call.node, connection)
         except OSError as error:
             raise criu.CannotMove(f"node{self._locator.node} gets no images: {error}") from error
@@ -262,13 +224,15 @@ class Arrivals:
         parents = [spec.parent, *spec.ancestors]
         above = await self._bodies.place(body, parents, spec.session, group, leads=leads)
         if leads or above.now.is_for_visitors:
-            rewrite.take_place(arrival.directory, spec.pid, spec.pid)
+            self._criu.take_place(arrival.directory, spec.pid, spec.pid)
             return dataclasses.replace(arrival.program, session=True, group=LEADS)
-        if group != LEADS and session_of(above.now.pid) != spec.session:
+        if group != LEADS and self._kernel.session_of(above.now.pid) != spec.session:
             # A stand-in keeps the session for which it was made, and the group is not there.
-            group = group_of(above.now.pid)
-        rewrite.take_place(
-            arrival.directory, spec.pid if group == LEADS else group, session_of(above.now.pid)
+            group = self._kernel.group_of(above.now.pid)
+        self._criu.take_place(
+            arrival.directory,
+            spec.pid if group == LEADS else group,
+            self._kernel.session_of(above.now.pid),
         )
         return dataclasses.replace(arrival.program, session=False, group=group)
 
@@ -292,7 +256,7 @@ class Arrivals:
             await self._connections.begin(arrival.move)
         arrival.reach(Stage.CONTINUES if continues else Stage.ENDS)
         await self._relays.begin(arrival.move, continues=continues)
-        faults.hit("arrival-ended", arrival.criu_pid)
+        self._kernel.hit("arrival-ended", arrival.criu_pid)
         # The record must stay for the next ssid until CRIU has the verdict.
         if arrival.restorer:
             if not continues:
@@ -309,7 +273,7 @@ class Arrivals:
         if arrival.given_up and not continues:
             await self._family.report_lost(arrival.pid, arrival.source)
         self._barrier.moves.pop(arrival.move, None)
-        shutil.rmtree(arrival.directory, ignore_errors=True)
+        self._criu.remove_directory(arrival.directory)
 
     async def _send_runs(self, arrival: Arrival) -> None:
         with contextlib.suppress(SsiError):
@@ -318,12 +282,12 @@ class Arrivals:
     async def _end_helpers(self, move: str) -> None:
         """Kill the pager and the lock takers of a process that has ended without running here."""
         self._pagers.kill(move)
-        await asyncio.to_thread(end_takers, move)
+        await asyncio.to_thread(self._criu.end_takers, move)
 
     async def _end_body(self, body: Cell[Body]) -> None:
         """Kill and drop a body that will not run here."""
         if body.now.pid and body.now.status is None:
-            kill(body.now.pid)
+            self._kernel.kill(body.now.pid)
             await self._bodies.wait_end(body)
         self._bodies.apply(body, on_drop)
 
@@ -339,13 +303,13 @@ class Arrivals:
             if question == Question.CRIU and not arrival.restorer:
                 self._watch_restorer(arrival, asker)
                 # Before CRIU sets limits and timers of CPU time, which count from the usage.
-                raise_usage(arrival.pid, *arrival.spec.usage)
-                faults.hit("arrival-restoring", asker)
+                self._kernel.raise_usage(arrival.pid, *arrival.spec.usage)
+                self._kernel.hit("arrival-restoring", asker)
                 return Answer(Verdict.CONTINUE)
             if question == Question.FILE:
                 return await self._give_file(arrival, number, asker)
             if question == Question.LOCK:
-                arrival.takers.append(Watched(number))
+                arrival.takers.append(self._criu.watch(number))
                 return Answer(Verdict.CONTINUE)
         if asker == arrival.pid:
             return await self._standing.on_question(arrival, question, number)
@@ -367,7 +331,7 @@ class Arrivals:
         return Answer(Verdict.CONTINUE, fd)
 
     def _watch_restorer(self, arrival: Arrival, pid: int) -> None:
-        arrival.restorer = restorer = Watched(pid)
+        arrival.restorer = restorer = self._criu.watch(pid)
 
         async def watch() -> None:
             await restorer.ended.wait()

@@ -6,19 +6,17 @@ from __future__ import annotations
 import dataclasses
 import enum
 import json
-import secrets
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from ssi.common import wire
-from ssi.node.base.smallfiles import read_line, write_line
-from ssi.node.migration.criu.watched import Watched
-from ssi.node.migration.move import dumps
-from ssi.node.migration.move.dumps import DONE, Dump
+from ssi.node.base.smallfiles import read_line
+from ssi.node.migration.move.dumps import Dump, Dumps
 from ssi.node.migration.move.protocol import Course
 from ssi.node.migration.move.stages import Progress
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.family import Child
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.ghost import Kind
 from ssi.node.process.lifecycle.table import Cell
@@ -62,7 +60,7 @@ class Departure(Progress):
     target: int
     body: Cell[Body] | None
     """The process as a body of this node; None for a process at home."""
-    keeper: str = dataclasses.field(default_factory=lambda: secrets.token_hex(8))
+    keeper: str
     """The id of the ghost that the process becomes here, unless the process is killed."""
     stage: enum.IntEnum = dataclasses.field(default=Stage.MOVES, kw_only=True)
     resumed: bool = False
@@ -101,7 +99,7 @@ class Departure(Progress):
         """Whether the process goes on at the target."""
         return self.stage in {Stage.CONTINUES, Stage.RUNS, Stage.LEFT}
 
-    def save(self) -> None:
+    def save(self, kernel: LocalKernel) -> None:
         """Record the departure for the next ssid."""
         saved = {
             "pid": self.pid,
@@ -114,18 +112,16 @@ class Departure(Progress):
             "plan": self.plan,
             "course": self.course.resumed,
         }
-        write_line(self.directory / RECORD, wire.encode(saved))
+        kernel.write_line(self.directory / RECORD, wire.encode(saved))
 
     @classmethod
-    def find(cls, directory: Path, bodies: Bodies) -> Departure | None:
+    def find(cls, directory: Path, bodies: Bodies, dumps: Dumps) -> Departure | None:
         """Return the departure that an earlier ssid has saved."""
         try:
             saved = json.loads(read_line(directory / RECORD))
         except (OSError, ValueError):
             return None
-        dump = Dump(saved["pid"], saved["start_time"], directory, Watched.find(*saved["criu"]))
-        if (directory / DONE).exists():
-            dump.reach(dumps.Stage.DONE)
+        dump = dumps.resume(saved["pid"], saved["start_time"], directory, saved["criu"])
         return cls(
             dump,
             saved["target"],

@@ -8,46 +8,34 @@ import contextlib
 import errno
 import functools
 import logging
-import secrets
-import shutil
 import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 from ssi.common.errors import NodeLost, SsiError
-from ssi.node.base import faults
 from ssi.node.base.caller import Caller
-from ssi.node.base.processes import is_ending, is_fork, read_status
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import wait_until
-from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Stream
 from ssi.node.cluster.ics.server import Call
-from ssi.node.migration.criu.cpu import list_instructions
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import STILL_S, Fate, wait_first
-from ssi.node.migration.memory import pagers
 from ssi.node.migration.move import messages
 from ssi.node.migration.move.departure import Departure, Stage
-from ssi.node.migration.move.descriptors import Files, find_shared
-from ssi.node.migration.move.dumps import DIRECTORY, STAYS, Dumps
+from ssi.node.migration.move.dumps import STAYS, Dumps
+from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.handover import Handover
 from ssi.node.migration.obstacles import threads
 from ssi.node.migration.obstacles.obstacles import (
     LOOK_AGAIN_S,
     LOOKS,
-    Obstacles,
-    check_right,
     raise_refusal,
 )
-from ssi.node.objects.connections.connections import Connections
-from ssi.node.process.family import Family, list_children
-from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import NOBODY, Reply
-from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle.body import on_freeze, on_move_end
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.messages import ChildLeft
+from ssi.node.process.wiring import ProcessTable
 
 logger = logging.getLogger(__name__)
 
@@ -66,41 +54,35 @@ class Departures:
 
     A process has at most one departure at a time. A second request is refused while a caller waits
     for the first, and otherwise waits until the earlier departure is over. A repeated request gets
-    the first one's answer. No move begins before `take_over` has found the previous ssid's moves.
+    the first one's answer. No move begins before the recovery is over.
 
     The last look for obstacles is at the frozen process, which can share nothing new. A process
     whose move fails gets its connections back. protocol.py decides which of the two copies runs.
     """
 
-    def __init__(
-        self,
-        foreign: Foreign,
-        family: Family,
-        files: Files,
-        dumps: Dumps,
-        obstacles: Obstacles,
-        connections: Connections,
-        ics: Ics,
-    ) -> None:
-        self._foreign = foreign
-        self._connections = connections
-        self._obstacles = obstacles
-        self._rpc = family.rpc
-        self._locator = family.locator
-        self._bodies = family.locator.bodies
-        self._family = family
-        self._files = files
-        self._handover = Handover(family, files, connections)
+    def __init__(self, table: ProcessTable, equipment: Equipment, dumps: Dumps, ics: Ics) -> None:
+        self._foreign = table.foreign
+        self._rpc = table.rpc
+        self._locator = table.locator
+        self._kernel = table.locator.kernel
+        self._bodies = table.bodies
+        self._family = table.family
+        self._recovery = table.recovery
+        self._criu = equipment.criu
+        self._connections = equipment.connections
+        self._obstacles = equipment.obstacles
+        self._relays = equipment.relays
+        self._handover = Handover(table.family, equipment)
         self._dumps = dumps
         self._ics = ics
-        self._ready = asyncio.Event()
-        """Set when the departures of the previous ssid are known."""
         self._all: dict[str, Departure] = {}
         self._asked: dict[str, asyncio.Task[Reply]] = {}
         """Requested moves: a caller that repeats a request has missed the answer."""
-        self._pass_on = foreign.pass_on(self._answer_move)
+        self._pass_on = table.foreign.pass_on(self._answer_move)
         self._tasks = Tasks()
-        ics.serve(
+        self._load()
+        table.recovery.on_restart.append(self._on_restart)
+        table.recovery.serve(
             ChildLeft.answered_by(self._answer_child_left),
             messages.AwaitVerdict.answered_by(self._answer_depart_end),
             messages.Runs.answered_by(self._answer_runs),
@@ -119,7 +101,7 @@ class Departures:
 
         With `whole` the process waits on the target for all its memory, however large.
         """
-        request, reply = messages.Move(pid, target, caller, secrets.token_hex(8), whole), NOBODY
+        request, reply = messages.Move(pid, target, caller, self._kernel.make_id(), whole), NOBODY
         for _ in range(TRIES):
             reply = await self._foreign.ask_where(request)
             # The process may have left the asked node, whose ssid died before answering.
@@ -129,7 +111,6 @@ class Departures:
 
     async def _answer_once(self, request: messages.Move, call: Call) -> Reply:
         """Move the process only once, even if the connection to the caller breaks."""
-        await self._ready.wait()
         once = request.once
         if once not in self._asked:
             self._asked[once] = move = asyncio.ensure_future(self._pass_on(request, call))
@@ -143,10 +124,10 @@ class Departures:
             # The process is CRIU now, which belongs to root.
             if Transit.RETURNING in self._locator.transit_of(pid):
                 return Reply(errno.EALREADY, text=MOVING)
-            check_right(pid, request.caller)
+            self._criu.check_right(pid, request.caller)
             await self._move_alone(request)
         except (ProcessLookupError, FileNotFoundError) as error:
-            if is_ending(pid):
+            if self._kernel.is_ending(pid):
                 return NOBODY
             # Another object was gone: the answer must not say that the process is gone.
             logger.exception("process %d stays", pid)
@@ -189,12 +170,12 @@ class Departures:
         """Return when the process runs on the target; raises CannotMove, ProcessLookupError."""
         if not self._rpc.is_alive(target):
             raise CannotMove(f"node{target} is not up", number=errno.EHOSTDOWN)
-        if threads.has_lost_first(pid):
+        if self._criu.has_lost_first(pid):
             # The later steps would take such a process for ended.
             raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
         await self._dumps.make_ready(pid)
-        dump = self._dumps.load(pid, pagers.choose_mode(pid, whole=whole))
-        departure = Departure(dump, target, self._bodies.find(pid))
+        dump = self._dumps.load(pid, self._criu.choose_mode(pid, whole=whole))
+        departure = Departure(dump, target, self._bodies.find(pid), self._kernel.make_id())
         self._all[departure.move] = departure
         moving = self._tasks.spawn(self._carry(departure))
         await wait_first([asyncio.shield(moving), departure.wait(Stage.RUNS)])
@@ -215,7 +196,7 @@ class Departures:
         del self._all[departure.move]
         if departure.body:
             self._bodies.apply(departure.body, on_move_end)
-        self._tasks.spawn(self._files.relays.settle(departure.move, left=departure.continues))
+        self._tasks.spawn(self._relays.settle(departure.move, left=departure.continues))
         departure.reach(Stage.LEFT if departure.continues else Stage.STAYED)
 
     async def _carry(self, departure: Departure) -> None:
@@ -247,7 +228,7 @@ class Departures:
         found = await self._obstacles.find(departure.pid)
         lasting = set(found)
         if found:
-            await _wait_executed(departure.pid)
+            await self._wait_executed(departure.pid)
         for _ in range(LOOKS - 1):
             if lasting:
                 await asyncio.sleep(LOOK_AGAIN_S)
@@ -258,7 +239,9 @@ class Departures:
             raise CannotMove("; ".join(found), number=errno.EBUSY)
         self._handover.check_parent(departure)
         self._handover.check_home(departure)
-        if departure.goes_home and read_status(departure.pid).get("NoNewPrivs") == ["1"]:
+        if departure.goes_home and self._kernel.read_status(departure.pid).get("NoNewPrivs") == [
+            "1"
+        ]:
             # The ghost becomes the process through a set-user-ID root program.
             raise CannotMove("the process may get no new privileges, and so cannot come home")
 
@@ -272,9 +255,9 @@ class Departures:
             departure.move,
             pid,
             departure.dump.mode,
-            pagers.count_pages(pid),
-            pagers.count_own(pid),
-            tuple(list_instructions()),
+            self._criu.count_pages(pid),
+            self._criu.count_own(pid),
+            tuple(self._criu.list_instructions()),
         )
         async with self._ics.call(departure.target, request) as stream:
             expected = await stream.receive(messages.Expected)
@@ -283,7 +266,7 @@ class Departures:
                 raise CannotMove(f"node{departure.target} does not expect the process")
             departure.takes_place = expected.takes_place
             try:
-                connection = await landing.connect(
+                connection = await self._criu.connect(
                     self._locator.node, departure.target, expected.landing
                 )
             except OSError as error:
@@ -305,10 +288,10 @@ class Departures:
         refused = asyncio.ensure_future(stream.answer())
         is_dumped = False
         try:
-            faults.hit("departure-begun", dump.criu.pid)
+            self._kernel.hit("departure-begun", dump.criu.pid)
             await dump.wait_dumped(refused)
             is_dumped = True
-            faults.hit("departure-dumped", dump.criu.pid)
+            self._kernel.hit("departure-dumped", dump.criu.pid)
             await self._handover.hand_over(departure, stream, connection)
         finally:
             dump.decide(STAYS)
@@ -329,14 +312,14 @@ class Departures:
         if departure.body and not departure.dump.is_decided:
             self._bodies.apply(departure.body, on_freeze)
             # From now on the parent's arrival waits for this move (Arrivals._wait_children).
-            if self._locator.transit_of(parent_of(pid)) & Transit.RESTORING:
+            if self._locator.transit_of(self._kernel.parent_of(pid)) & Transit.RESTORING:
                 raise Changed("its parent is being moved already", number=errno.EALREADY)
         inspect = functools.partial(self._obstacles.find, pid, tracer=departure.dump.criu.pid)
         if await inspect():
-            await _wait_executed(pid)
+            await self._wait_executed(pid)
             if found := await inspect():
                 raise Changed("; ".join(found), number=errno.EBUSY)
-        departure.shared = await asyncio.to_thread(find_shared, pid)
+        departure.shared = await asyncio.to_thread(self._criu.find_shared, pid)
         # Nothing would release the packets of a move that has ended during the inspection.
         if departure.dump.is_decided:
             raise CannotMove("the move has ended")
@@ -345,29 +328,45 @@ class Departures:
         except OSError as error:
             raise Changed(f"its connections: {error}", number=errno.EAGAIN) from error
 
+    async def _wait_executed(self, parent: int) -> None:
+        """Wait until children have begun their programs: before that they share all descriptors."""
+        forks = [pid for pid in self._kernel.list_children(parent) if self._kernel.is_fork(pid)]
+        await wait_until(lambda: not any(map(self._kernel.is_fork, forks)), timeout_s=EXECUTES_S)
+
     # -- departures that an earlier ssid began ---------------------------------------------------
 
     async def settle(self) -> None:
         """Wait until all pending tasks are done."""
         await self._tasks.wait()
 
-    async def take_over(self) -> None:
-        """Finish the previous ssid's departures; a process not ready on its target stays here."""
-        DIRECTORY.mkdir(mode=0o700, exist_ok=True)
-        for directory in DIRECTORY.iterdir():
-            if departure := Departure.find(directory, self._bodies):
-                departure.children = self._family.list_children(departure.pid)
-                self._dumps.add(departure.dump)
+    def _load(self) -> None:
+        for directory in sorted(self._criu.departures.glob("*")):
+            if departure := Departure.find(directory, self._bodies, self._dumps):
                 self._all[departure.move] = departure
                 self._tasks.spawn(self._finish(departure))
-            elif not self._dumps.has(directory):
-                self._tasks.spawn(_remove(directory))
+            else:
+                self._tasks.spawn(self._remove(directory))
+
+    async def _on_restart(self) -> None:
+        """Free the bodies whose moves were not on record yet, once their states are up to date."""
         moving = [departure.body for departure in self._all.values()]
-        for body in set(self._bodies.cells).difference(moving):
-            self._bodies.apply(body, on_move_end)
-        self._ready.set()
+        for body in self._bodies.cells:
+            if body not in moving:
+                self._bodies.apply(body, on_move_end)
+
+    async def _remove(self, directory: Path) -> None:
+        """Remove images that CRIU may still be writing; CRIU learns later that the move is off."""
+
+        def is_removed() -> bool:
+            self._criu.remove_directory(directory)
+            return not directory.exists()
+
+        await wait_until(is_removed, timeout_s=STILL_S)
 
     async def _finish(self, departure: Departure) -> None:
+        """Go on from the recorded step; a process that is not ready on its target stays here."""
+        await self._recovery.wait()
+        departure.children = self._family.list_children(departure.pid)
         try:
             await self._handover.run(departure)
         except SsiError as error:
@@ -382,13 +381,11 @@ class Departures:
 
     async def _answer_child_left(self, request: ChildLeft, _: Call) -> None:
         """Note a child's new place once its parent rests: a move has its own list of children."""
-        await self._ready.wait()
         while moving := [one for one in self._all.values() if one.pid == request.parent]:
             await moving[0].wait(Stage.STAYED)
         self._family.on_child_left(request.parent, request.pid, request.home)
 
     async def _answer_depart_end(self, request: messages.AwaitVerdict, _: Call) -> bool:
-        await self._ready.wait()
         departure = self._all.get(request.move)
         if departure:
             await departure.wait(Stage.STAYED)
@@ -399,19 +396,3 @@ class Departures:
         if departure and departure.continues:
             await self._locator.notify_move(departure.pid)
             departure.reach(Stage.RUNS)
-
-
-async def _remove(directory: Path) -> None:
-    """Remove images that CRIU may still be writing; CRIU learns later that the move is off."""
-
-    def is_removed() -> bool:
-        shutil.rmtree(directory, ignore_errors=True)
-        return not directory.exists()
-
-    await wait_until(is_removed, timeout_s=STILL_S)
-
-
-async def _wait_executed(parent: int) -> None:
-    """Wait until children have begun their programs: before that they share all descriptors."""
-    forks = [pid for pid in list_children(parent) if is_fork(pid)]
-    await wait_until(lambda: not any(map(is_fork, forks)), timeout_s=EXECUTES_S)

@@ -70,7 +70,7 @@ class Files:
     def __init__(self, locator: Locator, device: Device, relays: Relays) -> None:
         self._locator = locator
         self._device = device
-        self.relays = relays
+        self._relays = relays
 
     async def sort(
         self,
@@ -156,11 +156,11 @@ class Files:
         with duplicated_socket(pid, fd) as near:
             inode = os.fstat(near.fileno()).st_ino
             halves = sockets.ask_unix(inode).halves
-            relay = self.relays.find(inode)
+            relay = self._relays.find(inode)
             owner = self._find_owner(relay.handle, body, found) if relay and relay.handle else {}
             try:
                 if relay and owner:
-                    await self.relays.freeze(relay, path, near, halves)
+                    await self._relays.freeze(relay, path, near, halves)
                 else:
                     Saved.of(near, halves).write(path)
             except OSError as error:
@@ -191,7 +191,7 @@ class Files:
                 if kind_of(handle) == Kind.FILE:
                     body, theirs = self._locator.bodies.of(handle)
                     found |= {theirs} if body is owner else set()
-        return sorted(found | self.relays.list_used(owner))
+        return sorted(found | self._relays.list_used(owner))
 
 
 def refuse_descriptors(pid: int, halves: Collection[int]) -> None:

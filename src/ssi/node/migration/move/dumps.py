@@ -4,29 +4,24 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import dataclasses
 import enum
 import os
-import secrets
-import shutil
 import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from ssi.node.base import faults
-from ssi.node.base.processes import URGENT, find_start, is_ending, read_status, reap
 from ssi.node.base.waiting import wait_until
 from ssi.node.migration.criu import criu
-from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict
+from ssi.node.migration.criu.barrier import Answer, Question, Verdict
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
-from ssi.node.migration.criu.watched import CriuKilled, Fate, Watched, find_fate, spent, wait_first
-from ssi.node.migration.files.locks import end_takers
-from ssi.node.migration.memory.pagers import Pagers
+from ssi.node.migration.criu.watched import CriuKilled, Fate, Watched, wait_first
+from ssi.node.migration.move.equipment import Equipment
+from ssi.node.migration.move.imaging import Criu
 from ssi.node.migration.move.stages import Progress
+from ssi.node.process.kernel import LocalKernel
 
-DIRECTORY = Path("/run/ssi/departures")
 DONE = "done"
 """A file among the images: CRIU has carried out the verdict."""
 
@@ -55,6 +50,10 @@ class Stage(enum.IntEnum):
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Dump(Progress):
+    """One run of `criu dump`. Its first verdict is final."""
+
+    _kernel: LocalKernel
+    _criu: Criu
     pid: int
     start_time: int
     """When the process began."""
@@ -80,7 +79,7 @@ class Dump(Progress):
     @property
     def fate(self) -> Fate:
         """The fate of the process, once CRIU has let go."""
-        return find_fate(self.pid, self.start_time)
+        return self._criu.find_fate(self.pid, self.start_time)
 
     @property
     def is_decided(self) -> bool:
@@ -96,14 +95,14 @@ class Dump(Progress):
         events: list[Awaitable[object]] = [self.criu.ended.wait(), self.wait(Stage.DUMPED)]
         if refused:
             events.append(asyncio.shield(refused))
-        progress = await wait_first(events, lambda: spent(self.criu.pid))
+        progress = await wait_first(events, lambda: self._criu.spent(self.criu.pid))
         if refused and not refused.cancel():
             await refused
         if not progress:
             raise CannotMove("CRIU makes no progress")
         if self.stage < Stage.DUMPED:
             # A starting CRIU has a child that sleeps for ever if CRIU is killed just then.
-            await asyncio.to_thread(end_takers, self.directory.name)
+            await asyncio.to_thread(self._criu.end_takers, self.directory.name)
             raise self.refusal or criu.explain_dump(self.directory)
         if self.failure:
             raise CannotMove(f"its memory cannot be sent: {os.strerror(self.failure)}")
@@ -137,7 +136,7 @@ class Dump(Progress):
             self.reach(Stage.HELD)
             await self.wait(Stage.DECIDED)
             return self.answer
-        if question == Question.DONE and faults.hit("departure-followed", self.criu.pid):
+        if question == Question.DONE and self._kernel.hit("departure-followed", self.criu.pid):
             return Answer(Verdict.CONTINUE)
         if question == Question.DONE and self.stage < Stage.DONE:
             if number == 0:
@@ -148,7 +147,7 @@ class Dump(Progress):
 
     async def _prepare(self) -> Answer:
         try:
-            self.nices = _read_nices(self.pid)
+            self.nices = self._criu.read_nices(self.pid)
             if self.prepare:
                 await self.prepare()
         except CannotMove as error:
@@ -159,36 +158,47 @@ class Dump(Progress):
 
 
 class Dumps:
-    def __init__(self, barrier: Barrier, pagers: Pagers) -> None:
-        self._barrier = barrier
-        self._pagers = pagers
+    """The dumps of this node, for moves and for checkpoints."""
+
+    def __init__(self, kernel: LocalKernel, equipment: Equipment) -> None:
+        self._kernel = kernel
+        self._criu = equipment.criu
+        self._barrier = equipment.barrier
+        self._pagers = equipment.pagers
 
     async def make_ready(self, pid: int) -> None:
         """Wait until a process has all its memory and no tracer; raises CannotMove."""
         await self._pagers.wait(pid)
         # The CRIU of an earlier ssid may just be giving up its dump.
-        await wait_until(lambda: read_status(pid)["TracerPid"] == ["0"], timeout_s=TRACED_S)
-        await criu.learn_kernel()
+        await wait_until(
+            lambda: self._kernel.read_status(pid)["TracerPid"] == ["0"], timeout_s=TRACED_S
+        )
+        await self._criu.learn_kernel()
 
     def load(self, pid: int, mode: TransferMode = TransferMode.BY_CRIU) -> Dump:
         """Have CRIU be loaded, and do nothing to a process yet; raises ProcessLookupError."""
-        start_time = find_start(pid)
-        if not start_time and is_ending(pid):  # PID 1 may begin in the first tick
+        start_time = self._kernel.find_start(pid)
+        if not start_time and self._kernel.is_ending(pid):  # PID 1 may begin in the first tick
             raise ProcessLookupError(pid)
-        move = secrets.token_hex(8)
-        directory = DIRECTORY / move
+        move = self._kernel.make_id()
+        directory = self._criu.departures / move
         directory.mkdir(mode=0o700, parents=True)
-        dump = Dump(
-            pid, start_time, directory, Watched(criu.dump(move, pid, directory, mode)), mode
-        )
-        self.add(dump)
+        dumper = self._criu.start_dump(move, pid, directory, mode)
+        dump = Dump(self._kernel, self._criu, pid, start_time, directory, dumper, mode)
+        self._add(dump)
         return dump
 
-    def has(self, directory: Path) -> bool:
-        """Return whether a directory belongs to a dump that this ssid knows."""
-        return directory.name in self._barrier.moves
+    def resume(self, pid: int, start_time: int, directory: Path, dumper: tuple[int, int]) -> Dump:
+        """Return a dump that an earlier ssid has begun; `dumper` is CRIU's PID and start time."""
+        dump = Dump(
+            self._kernel, self._criu, pid, start_time, directory, self._criu.watch_again(*dumper)
+        )
+        if (directory / DONE).exists():
+            dump.reach(Stage.DONE)
+        self._add(dump)
+        return dump
 
-    def add(self, dump: Dump) -> None:
+    def _add(self, dump: Dump) -> None:
         """Answer the questions of CRIU's plugin about a dump."""
 
         async def on_question(question: Question, number: int, _: int) -> Answer:
@@ -202,25 +212,13 @@ class Dumps:
         """Have CRIU end, and let the process go on if nothing else was decided."""
         dump.decide(STAYS)
         await dump.criu.wait_end()
-        reap(dump.criu.pid)
-        _return_nices(dump)
+        self._criu.reap(dump.criu.pid)
+        if dump.fate != Fate.GONE:
+            self._criu.return_nices(dump.nices)
         self.forget(dump)
 
     def forget(self, dump: Dump) -> None:
         """Remove a dump and its images, whether CRIU has ended or not."""
         dump.decide(STAYS)
         del self._barrier.moves[dump.directory.name]
-        shutil.rmtree(dump.directory, ignore_errors=True)
-
-
-def _read_nices(pid: int) -> dict[int, int]:
-    threads = map(int, os.listdir(f"/proc/{pid}/task"))
-    return {thread: os.getpriority(os.PRIO_PROCESS, thread) for thread in threads}
-
-
-def _return_nices(dump: Dump) -> None:
-    """Take back the priority that a killed CRIU has left to the threads."""
-    for thread, nice in dump.nices.items() if dump.fate != Fate.GONE else ():
-        with contextlib.suppress(ProcessLookupError):
-            if os.getpriority(os.PRIO_PROCESS, thread) == URGENT:
-                os.setpriority(os.PRIO_PROCESS, thread, nice)
+        self._criu.remove_directory(dump.directory)

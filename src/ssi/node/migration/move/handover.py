@@ -9,31 +9,22 @@ import errno
 import logging
 import os
 import socket
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable
 
 from ssi.common.errors import NodeLost, SsiError
-from ssi.node.base import faults
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import kill, read_stat
-from ssi.node.base.usage import read_usage
 from ssi.node.cluster.ics.ics import Stream
-from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import Answer, Verdict, make_ghost
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import CriuKilled, Fate, wait_first
-from ssi.node.migration.files import unlinked
-from ssi.node.migration.files.locks import list_locks
-from ssi.node.migration.memory import pagers, transfer
 from ssi.node.migration.move import dumps, messages
 from ssi.node.migration.move.departure import Departure, Plan, Stage
-from ssi.node.migration.move.descriptors import Files, Sorted, refuse_descriptors
+from ssi.node.migration.move.descriptors import Sorted, refuse_descriptors
+from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.protocol import Step, step
 from ssi.node.migration.move.spec import Spec
-from ssi.node.migration.obstacles import unsupported
-from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.notices import NoticesMissed
 from ssi.node.process.family import Family
-from ssi.node.process.jobcontrol import list_ancestors, parent_of
 from ssi.node.process.lifecycle.body import Phase, on_leave
 from ssi.node.process.lifecycle.ghost import Contact, Ghost, Kind, on_forget
 from ssi.node.process.lifecycle.users import Users
@@ -41,34 +32,31 @@ from ssi.node.process.messages import BodyMoves, FindBody
 
 logger = logging.getLogger(__name__)
 
+MOST_ANCESTORS = 32
+
 Action = Callable[[Departure], Awaitable[None]]
-
-
-def _has_events(pid: int, watches: Collection[int]) -> bool:
-    """Return whether a held process has inotify events, which CRIU does not take along."""
-    with contextlib.suppress(OSError):  # the process has been killed
-        return any(unsupported.has_unread(pid, fd) for fd in watches)
-    return False
 
 
 class Handover:
     """The source's messages and actions while the process is held."""
 
-    def __init__(self, family: Family, files: Files, connections: Connections) -> None:
-        self._connections = connections
+    def __init__(self, family: Family, equipment: Equipment) -> None:
+        self._connections = equipment.connections
+        self._criu = equipment.criu
+        self._kernel = family.locator.kernel
         self._rpc = family.rpc
         self._locator = family.locator
         self._ghosts = family.locator.ghosts
         self._bodies = family.locator.bodies
         self._family = family
-        self._files = files
+        self._files = equipment.files
 
     async def hand_over(
         self, departure: Departure, stream: Stream[None], connection: socket.socket
     ) -> None:
         """Have the target restore and run the held process; raises SsiError."""
         spec = await self._make_ready(departure)
-        departure.save()
+        departure.save(self._kernel)
         await self.run(departure, lambda _: self._offer(departure, spec, stream, connection))
 
     async def run(self, departure: Departure, offer: Action | None = None) -> None:
@@ -94,7 +82,7 @@ class Handover:
             else:
                 departure.course = step(before, has_succeeded=True)
             if departure.course.resumed != before.resumed:
-                departure.save()
+                departure.save(self._kernel)
         if failure or not departure.continues:
             raise failure or CannotMove("the move has failed under an earlier ssid")
 
@@ -108,20 +96,16 @@ class Handover:
         there = [body] if body and departure.goes_home else list(found.owners.values())
         owner = next((one for one in there if one.now.home == departure.target), None)
         left = await self._files.list_left(pid, owner) if owner else []
-        clocks = await asyncio.to_thread(rewrite.free_process, pid, directory)
-        if departure.dump.mode == TransferMode.LATER:
-            pagers.add_following(directory, pid)
-        await asyncio.to_thread(unlinked.find_names, pid, directory)
-        await asyncio.to_thread(unlinked.add_inodes, pid, directory)
+        clocks = await self._criu.prepare_images(pid, directory, departure.dump.mode)
         departure.plan = self._plan(departure, found)
-        group, session, tty = (int(field) for field in read_stat(pid)[2:5])
+        group, session, tty = (int(field) for field in self._kernel.read_stat(pid)[2:5])
         parent = self._parent_of(departure)
         return Spec(
             pid,
             body.now.home if body else self._locator.node,
             departure.ghost,
             parent,
-            list_ancestors(parent, session),
+            self._list_ancestors(parent, session),
             group,
             session,
             body.now.tty if body else tty,
@@ -129,11 +113,11 @@ class Handover:
             bool(body and body.now.pinned),
             found.files,
             departure.children,
-            list_locks(pid),
+            self._criu.list_locks(pid),
             left,
             clocks,
             self._connections.list_of(departure.move),
-            read_usage(pid),
+            self._kernel.read_usage(pid),
         )
 
     def _plan(self, departure: Departure, found: Sorted) -> Plan:
@@ -141,7 +125,7 @@ class Handover:
         if departure.body:
             children_here = any(one.node == self._locator.node for one in departure.children)
             kind = Kind.REMNANT if found.kept or children_here else ""
-            parent = parent_of(departure.pid)
+            parent = self._kernel.parent_of(departure.pid)
             if origin_of(parent) and not self._locator.only_holds_pid(parent):
                 kind = Kind.PLACEHOLDER
         owners = [(owner.now.home, owner.now.id) for owner in found.owners.values()]
@@ -149,7 +133,7 @@ class Handover:
 
     def _parent_of(self, departure: Departure) -> int:
         """Return the parent of the process; 0 if neither the parent nor its stand-in is here."""
-        parent = parent_of(departure.pid)
+        parent = self._kernel.parent_of(departure.pid)
         above = self._locator.stand_ins.find(parent)
         if above and above.now.is_substitute:
             return above.now.stands_for
@@ -157,33 +141,44 @@ class Handover:
         is_nobodys = departure.body and is_visitor and departure.plan.kind != Kind.PLACEHOLDER
         return 0 if is_nobodys else parent
 
+    def _list_ancestors(self, pid: int, session: int) -> list[int]:
+        """Return the ancestors of a process, from its parent up to the session's leader."""
+        found: list[int] = []
+        while (
+            pid != session
+            and self._kernel.session_of(pid) == session
+            and len(found) < MOST_ANCESTORS
+        ):
+            pid = self._kernel.parent_of(pid)
+            found.append(pid)
+        return found if pid == session else []
+
     # -- until the process is ready --------------------------------------------------------------
 
     async def _offer(
         self, departure: Departure, spec: Spec, stream: Stream[None], connection: socket.socket
     ) -> None:
-        files = rewrite.list_files(departure.directory)
-        watches = [fd for fd, (_, kind) in files.items() if kind == rewrite.FileType.INOTIFY]
+        watches = self._criu.list_watches(departure.directory)
         try:
-            await transfer.alone(connection, transfer.send_images, departure.directory)
+            await self._criu.send_images(connection, departure.directory)
         except OSError as error:
             raise CannotMove(f"node{departure.target} is out of reach: {error}") from error
         if departure.dump.mode == TransferMode.LATER:
             # From now on only the page server and the pager use the connection.
             connection.close()
-        if _has_events(departure.pid, watches):
+        if self._criu.has_events(departure.pid, watches):
             raise Changed("a watched file has changed (inotify)", number=errno.EAGAIN)
-        faults.hit("departure-sent", departure.dump.criu.pid)
+        self._kernel.hit("departure-sent", departure.dump.criu.pid)
         if departure.goes_home or departure.takes_place:
             await departure.dump.hold()
         else:
             departure.dump.criu.check()
         await stream.send(spec)
         await self._await_ready(departure, stream)
-        if _has_events(departure.pid, watches):
+        if self._criu.has_events(departure.pid, watches):
             # The events may be older than the target's watches, and it is too late to refuse.
             await self._rpc.tell(departure.target, NoticesMissed())
-        faults.hit("departure-ready", departure.dump.criu.pid)
+        self._kernel.hit("departure-ready", departure.dump.criu.pid)
 
     async def _ask(self, departure: Departure) -> None:
         if not (await self._ask_target(departure)).ready:
@@ -294,7 +289,7 @@ class Handover:
                 departure.dump.start_time,
                 kind=Kind(plan.kind),
                 adopted=True,
-                parent=parent_of(pid),
+                parent=self._kernel.parent_of(pid),
                 below=below,
                 users=users,
                 contact=Contact.EXPECTED,
@@ -303,11 +298,11 @@ class Handover:
         await self._notify_relatives(departure, target)
 
     async def _release(self, departure: Departure) -> None:
-        faults.hit("departure-committed", departure.dump.criu.pid)
+        self._kernel.hit("departure-committed", departure.dump.criu.pid)
         if departure.body:
             self._bodies.apply(departure.body, on_leave)
         if departure.plan.kind:
-            pending = rewrite.list_pending(departure.directory)
+            pending = self._criu.list_pending(departure.directory)
             departure.dump.decide(make_ghost(departure.target, departure.plan.kept, pending))
         else:
             departure.dump.decide(Answer(Verdict.KILL))
@@ -320,7 +315,7 @@ class Handover:
             await self._bodies.wait_for(lambda: body.now.phase is not Phase.LEFT)
         self._family.leave(departure.pid)
         self._family.follow(departure.pid, departure.children)
-        faults.hit("departure-done", departure.dump.criu.pid)
+        self._kernel.hit("departure-done", departure.dump.criu.pid)
         # The connections must follow before the process can move again or come back.
         await self._connections.follow(departure.move, departure.target)
         departure.reach(Stage.CONTINUES)
@@ -338,7 +333,7 @@ class Handover:
         if departure.body:
             # The ghost has been told: the process goes on at the target in any case.
             if fate not in {Fate.GONE, Fate.GHOST}:
-                kill(departure.pid)
+                self._kernel.kill(departure.pid)
             return 0
         return {Fate.GONE: errno.ESRCH, Fate.GHOST: 0, Fate.RUNS: errno.ECANCELED}[fate]
 

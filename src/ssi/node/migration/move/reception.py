@@ -3,20 +3,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import collections
 import functools
 from collections.abc import Awaitable, Callable
 
 from ssi.common.errors import NodeLost
 from ssi.node.base.tasks import Tasks
-from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.migration.move import messages
 from ssi.node.migration.move.arrival import Arrival
 from ssi.node.migration.move.protocol import Outcome, TargetStep, step_target
 from ssi.node.process.messages import FindBody
+from ssi.node.process.recovery import Recovery
 
 REMEMBERED = 1000
 
@@ -29,17 +28,16 @@ class Reception:
     `restore` raises the reason for a failure. `end` lets the process run, or kills the process.
     """
 
-    def __init__(self, rpc: Rpc, ics: Ics, restore: Action, end: Action) -> None:
+    def __init__(self, rpc: Rpc, recovery: Recovery, restore: Action, end: Action) -> None:
         self._rpc = rpc
+        self._recovery = recovery
         self._restore = restore
         self._end = end
         self._tasks = Tasks()
         self.all: dict[str, Arrival] = {}
         self.lost: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
         """Failed moves for which this node gave up a ghost or stand-in."""
-        self.ready = asyncio.Event()
-        """Set when the arrivals of the previous ssid are known."""
-        ics.serve(
+        recovery.serve(
             messages.AwaitReady.answered_by(self._answer_ready),
             messages.EndArrival.answered_by(self._answer_end),
         )
@@ -47,7 +45,6 @@ class Reception:
     def add(self, arrival: Arrival) -> None:
         """Carry out the remaining steps of an arrival."""
         self.all[arrival.move] = arrival
-        self._tasks.spawn(self._ask_source(arrival))
         self._tasks.spawn(self._run(arrival))
 
     async def _run(self, arrival: Arrival) -> None:
@@ -59,6 +56,8 @@ class Reception:
             TargetStep.CHECK: functools.partial(self._ask_ghost, dead=0),
         }
         try:
+            await self._recovery.wait()
+            self._tasks.spawn(self._ask_source(arrival))
             while action := actions.get(arrival.step):
                 arrival.enter(step_target(arrival.step, await action(arrival)))
             await self._end(arrival)
@@ -96,13 +95,11 @@ class Reception:
         return Outcome.YES if node == self._rpc.node else Outcome.NO
 
     async def _answer_ready(self, request: messages.AwaitReady, _: Call) -> messages.Readiness:
-        await self.ready.wait()
         if arrival := self.all.get(request.move):
             await arrival.wait_settled()
         return messages.Readiness(request.move in self.all, given_up=request.move in self.lost)
 
     async def _answer_end(self, request: messages.EndArrival, _: Call) -> None:
-        await self.ready.wait()
         if arrival := self.all.get(request.move):
             arrival.on_verdict(Outcome.YES if request.continues else Outcome.NO)
             await arrival.wait_over()

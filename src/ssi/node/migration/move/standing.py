@@ -14,29 +14,19 @@ import signal
 from collections.abc import AsyncIterator, Collection
 
 from ssi.common.errors import SsiError
-from ssi.node.base import faults
-from ssi.node.base.caller import read_caller
-from ssi.node.base.exits import read_zombie
 from ssi.node.base.waiting import wait_at_most
-from ssi.node.migration.criu import criu, rewrite
+from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import Answer, Question, Verdict, make_criu, make_ghost
-from ssi.node.migration.criu.images import Fields, Image
 from ssi.node.migration.criu.watched import Watched, wait_first
-from ssi.node.migration.files.locks import Locks
-from ssi.node.migration.memory.pagers import Pagers
 from ssi.node.migration.move.arrival import Arrival, Stage, Stood
+from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.spec import File
-from ssi.node.migration.obstacles.obstacles import find_lost
 from ssi.node.objects.relay.saved import pass_descriptors
-from ssi.node.process.family import list_children
-from ssi.node.process.holding import holding
-from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import Phase, on_drop
 from ssi.node.process.lifecycle.ghost import Ghost, Kind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.location import Locator
-from ssi.node.process.waking import is_stopped
 from ssi.node.userland.launcher import STAYS
 
 CHILD_SIGNAL = 1 << (signal.SIGCHLD - 1)
@@ -44,19 +34,18 @@ BACK_S = 3.0
 STOPPED = signal.SIGSTOP << 8 | 0x7F
 """A wait status."""
 
-_TASK, _STATE, _STOPPED = 3, 1, 3
-"""Two fields of CRIU's images/core.proto, and the state of a stopped process."""
-
 
 class Standing:
     """The ghosts and stand-ins of this node that become arriving processes."""
 
-    def __init__(self, locator: Locator, pagers: Pagers, locks: Locks) -> None:
+    def __init__(self, locator: Locator, equipment: Equipment) -> None:
         self._locator = locator
         self._bodies = locator.bodies
         self._ghosts = locator.ghosts
-        self._pagers = pagers
-        self._locks = locks
+        self._pagers = equipment.pagers
+        self._locks = equipment.locks
+        self._criu = equipment.criu
+        self._kernel = locator.kernel
 
     def has_starting_child(self, pid: int) -> bool:
         """Return whether the stand-in of `pid` is starting a command."""
@@ -70,17 +59,17 @@ class Standing:
             reason = f"its child is just starting on node{self._locator.node}"
             raise criu.CannotMove(reason, number=errno.EALREADY)
         stand_ins = self._locator.stand_ins
-        children = [pid for pid in list_children(arrival.pid) if pid not in stand_ins]
+        children = [pid for pid in self._kernel.list_children(arrival.pid) if pid not in stand_ins]
         async with contextlib.AsyncExitStack() as stack:
             try:
-                await stack.enter_async_context(holding(children))
+                await stack.enter_async_context(self._kernel.holding(children))
             except TimeoutError as error:
                 raise criu.CannotMove("a child of the process cannot be interrupted") from error
             for child in children:
                 with contextlib.suppress(ProcessLookupError):
-                    if (status := read_zombie(child)) is not None:
-                        user = read_caller(child).uids[0]
-                        rewrite.add_child_signal(arrival.directory, child, user, status)
+                    if (status := self._kernel.read_zombie(child)) is not None:
+                        user = self._kernel.read_caller(child).uids[0]
+                        self._criu.add_child_signal(arrival.directory, child, user, status)
             yield
 
     # -- a ghost, a remnant or a placeholder -----------------------------------------------------
@@ -91,15 +80,19 @@ class Standing:
         if ghost.now.kind == Kind.GHOST and ghost.now.id != spec.ghost:
             raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
         try:
-            lost = find_lost(ghost.now.pid)
+            lost = self._criu.find_lost(ghost.now.pid)
         except ProcessLookupError as error:
             raise criu.CannotMove("its ghost has been killed") from error
         if lost:
             raise criu.CannotMove(f"the process has dropped {lost}, and so cannot come home")
-        rewrite.take_place(arrival.directory, group_of(ghost.now.pid), session_of(ghost.now.pid))
-        was, was_stopped = Cell(life.make_again(ghost.now)), is_stopped(ghost.now.pid)
+        self._criu.take_place(
+            arrival.directory,
+            self._kernel.group_of(ghost.now.pid),
+            self._kernel.session_of(ghost.now.pid),
+        )
+        was, was_stopped = Cell(life.make_again(ghost.now)), self._kernel.is_stopped(ghost.now.pid)
         arrival.stood = stood = Stood(was)
-        stander = Watched(ghost.now.pid)
+        stander = self._criu.watch(ghost.now.pid)
         try:
             self._ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, spec.left)
             # A ghost that only holds the PID since this node's reboot has lost its descriptors.
@@ -110,11 +103,11 @@ class Standing:
                 arrival.body = self._bodies.expect_in_place(
                     arrival.make_body(self._bodies), ghost.now.pid
                 )
-            if was_stopped and not _arrives_stopped(arrival):
+            if was_stopped and not self._criu.was_stopped(arrival.pid, arrival.directory):
                 self._ghosts.resume([ghost.now.pid])
             await self._ghosts.send_home(ghost, arrival.move)
             stood.called.set()
-            faults.hit("arrival-called", ghost.now.pid)
+            self._kernel.hit("arrival-called", ghost.now.pid)
             await arrival.wait_ready(stander.ended.wait(), self._locks)
         except (OSError, SsiError) as error:
             await _await_failure(arrival, stander)
@@ -186,8 +179,12 @@ class Standing:
         )
         arrival.give_up()
         arrival.stood = Stood(stand_in=stand_in)
-        joins = not stand_in.now.leads and group != pid and session_of(pid) == session
-        rewrite.take_place(arrival.directory, group if joins else group_of(pid), session_of(pid))
+        joins = not stand_in.now.leads and group != pid and self._kernel.session_of(pid) == session
+        self._criu.take_place(
+            arrival.directory,
+            group if joins else self._kernel.group_of(pid),
+            self._kernel.session_of(pid),
+        )
         program = dataclasses.replace(
             arrival.program,
             pid=0,
@@ -195,7 +192,7 @@ class Standing:
             group=group if joins else STAYS,
             blocked=CHILD_SIGNAL,
         )
-        stander = Watched(pid)
+        stander = self._criu.watch(pid)
         try:
             with criu.opened(arrival.directory) as (fds, numbers):
                 await client.become(program, fds, numbers)
@@ -207,12 +204,6 @@ class Standing:
             raise criu.CannotMove(f"the process cannot be restored: {error}") from error
         finally:
             stander.close()
-
-
-def _arrives_stopped(arrival: Arrival) -> bool:
-    """Return whether CRIU has found the process stopped, and so will leave the process stopped."""
-    (core,) = Image(arrival.directory / f"core-{arrival.pid}.img").entries
-    return Fields(core.text(_TASK)).number(_STATE) == _STOPPED
 
 
 async def _await_failure(arrival: Arrival, stander: Watched) -> None:

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A move's calls to CRIU and on its images, as one argument that a simulation replaces."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import logging
+import os
+import shutil
+import socket
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from ssi.node.base import processes
+from ssi.node.cluster.ics import landing
+from ssi.node.migration.criu import cpu, criu, rewrite, watched
+from ssi.node.migration.criu.clocks import Clocks
+from ssi.node.migration.criu.criu import TransferMode
+from ssi.node.migration.criu.images import Fields, Image
+from ssi.node.migration.criu.watched import Watched
+from ssi.node.migration.files import locks, unlinked
+from ssi.node.migration.memory import capacity, pagers, transfer
+from ssi.node.migration.move import descriptors, room
+from ssi.node.migration.move.messages import Arrive
+from ssi.node.migration.obstacles import obstacles, threads, unsupported
+
+logger = logging.getLogger(__name__)
+
+_TASK, _STATE, _STOPPED = 3, 1, 3
+"""Two fields of CRIU's images/core.proto, and the state of a stopped process."""
+
+
+class Criu:
+    """The real calls. This class has no state, and decides nothing."""
+
+    departures = Path("/run/ssi/departures")
+    arrivals = capacity.DIRECTORY
+
+    # -- the process that is to move ---------------------------------------------------------------
+
+    check_right = staticmethod(obstacles.check_right)
+    find_lost = staticmethod(obstacles.find_lost)
+    has_lost_first = staticmethod(threads.has_lost_first)
+    find_shared = staticmethod(descriptors.find_shared)
+    list_locks = staticmethod(locks.list_locks)
+    choose_mode = staticmethod(pagers.choose_mode)
+    count_pages = staticmethod(pagers.count_pages)
+    count_own = staticmethod(pagers.count_own)
+    find_fate = staticmethod(watched.find_fate)
+
+    def has_events(self, pid: int, watches: Collection[int]) -> bool:
+        """Return whether a held process has inotify events, which CRIU does not take along."""
+        with contextlib.suppress(OSError):  # the process has been killed
+            return any(unsupported.has_unread(pid, fd) for fd in watches)
+        return False
+
+    def read_nices(self, pid: int) -> dict[int, int]:
+        """Return the nice value of each thread; raises OSError."""
+        found = map(int, os.listdir(f"/proc/{pid}/task"))
+        return {thread: os.getpriority(os.PRIO_PROCESS, thread) for thread in found}
+
+    def return_nices(self, nices: Mapping[int, int]) -> None:
+        """Take back the priority that a killed CRIU has left to the threads."""
+        for thread, nice in nices.items():
+            with contextlib.suppress(ProcessLookupError):
+                if os.getpriority(os.PRIO_PROCESS, thread) == processes.URGENT:
+                    os.setpriority(os.PRIO_PROCESS, thread, nice)
+
+    # -- CRIU's processes --------------------------------------------------------------------------
+
+    learn_kernel = staticmethod(criu.learn_kernel)
+    watch = staticmethod(Watched)
+    watch_again = staticmethod(Watched.find)
+    spent = staticmethod(watched.spent)
+    reap = staticmethod(processes.reap)
+    end_takers = staticmethod(locks.end_takers)
+
+    def start_dump(self, move: str, pid: int, directory: Path, mode: TransferMode) -> Watched:
+        """Start `criu dump`, which is to be reaped."""
+        return Watched(criu.dump(move, pid, directory, mode))
+
+    # -- the images --------------------------------------------------------------------------------
+
+    make_directory = staticmethod(capacity.make)
+    list_pending = staticmethod(rewrite.list_pending)
+    find_highest = staticmethod(rewrite.find_highest)
+    set_clocks = staticmethod(rewrite.set_clocks)
+    take_place = staticmethod(rewrite.take_place)
+    add_child_signal = staticmethod(rewrite.add_child_signal)
+    lifting_signal_limit = staticmethod(rewrite.lifting_signal_limit)
+
+    def remove_directory(self, directory: Path) -> None:
+        shutil.rmtree(directory, ignore_errors=True)
+
+    async def prepare_images(self, pid: int, directory: Path, mode: TransferMode) -> Clocks:
+        """Rewrite the images of a held process for another node; return the process's clocks."""
+        clocks = await asyncio.to_thread(rewrite.free_process, pid, directory)
+        if mode == TransferMode.LATER:
+            pagers.add_following(directory, pid)
+        await asyncio.to_thread(unlinked.find_names, pid, directory)
+        await asyncio.to_thread(unlinked.add_inodes, pid, directory)
+        return clocks
+
+    def list_watches(self, directory: Path) -> list[int]:
+        """Return the descriptors of inotify."""
+        files = rewrite.list_files(directory)
+        return [fd for fd, (_, kind) in files.items() if kind == rewrite.FileType.INOTIFY]
+
+    def was_stopped(self, pid: int, directory: Path) -> bool:
+        """Return whether CRIU has found the process stopped, and so will leave it stopped."""
+        (core,) = Image(directory / f"core-{pid}.img").entries
+        return Fields(core.text(_TASK)).number(_STATE) == _STOPPED
+
+    # -- the way to the target ---------------------------------------------------------------------
+
+    list_instructions = staticmethod(cpu.list_instructions)
+    check_instructions = staticmethod(cpu.check_instructions)
+    check_capacity = staticmethod(capacity.check)
+    check_room = staticmethod(room.check_room)
+    listen = staticmethod(landing.Landing)
+    connect = staticmethod(landing.connect)
+
+    async def send_images(self, connection: socket.socket, directory: Path) -> None:
+        """Send the images; raises OSError."""
+        await transfer.alone(connection, transfer.send_images, directory)
+
+    async def receive_images(
+        self, connection: socket.socket, directory: Path, request: Arrive
+    ) -> None:
+        """Receive the images, and the pages that do not follow; raises OSError, ProtocolError."""
+        if request.mode == TransferMode.LATER:
+            await transfer.alone(connection, transfer.receive_images, directory)
+            return
+        apart = request.mode == TransferMode.AT_ONCE
+        receive = functools.partial(transfer.receive_all, expected=request.own, apart=apart)
+        came = await transfer.alone(connection, receive, directory)
+        logger.info(
+            "move %s: %d pages in %.4f s, the first after %.4f s",
+            directory.name,
+            came.pages,
+            came.seconds,
+            came.read,
+        )

@@ -1,0 +1,29 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Both sides of a node's moves, wired to the process table."""
+
+from __future__ import annotations
+
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.migration.move.arrivals import Arrivals
+from ssi.node.migration.move.departures import Departures
+from ssi.node.migration.move.dumps import Dumps
+from ssi.node.migration.move.equipment import Equipment
+from ssi.node.process.wiring import ProcessTable
+
+
+class Moves:
+    """Reaches other nodes, CRIU and its own kernel only through its arguments."""
+
+    def __init__(self, table: ProcessTable, equipment: Equipment, ics: Ics) -> None:
+        self._equipment = equipment
+        self.dumps = Dumps(table.locator.kernel, equipment)
+        self.arrivals = Arrivals(table, equipment)
+        self.departures = Departures(table, equipment, self.dumps, ics)
+        table.recovery.on_restart.append(self._undo_unrecorded)
+
+    async def _undo_unrecorded(self) -> None:
+        """Undo the moves that the previous ssid had not recorded: each copy, then its sockets."""
+        await self.arrivals.end_unrecorded()
+        recorded = self.arrivals.moves | self.departures.moves
+        await self._equipment.relays.settle_others(recorded)
+        await self._equipment.connections.settle_others(recorded)
