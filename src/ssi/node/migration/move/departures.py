@@ -372,9 +372,9 @@ class Departures:
         except SsiError as error:
             logger.warning("move %s: %s", departure.move, error)
         finally:
+            await self._dumps.end(departure.dump)
             if not departure.continues:
                 await self._connections.stay(departure.move)
-            self._dumps.forget(departure.dump)
             self._end(departure)
 
     # -- calls from other nodes ------------------------------------------------------------------

@@ -215,10 +215,5 @@ class Dumps:
         self._criu.reap(dump.criu.pid)
         if dump.fate != Fate.GONE:
             self._criu.return_nices(dump.nices)
-        self.forget(dump)
-
-    def forget(self, dump: Dump) -> None:
-        """Remove a dump and its images, whether CRIU has ended or not."""
-        dump.decide(STAYS)
         del self._barrier.moves[dump.directory.name]
         self._criu.remove_directory(dump.directory)
