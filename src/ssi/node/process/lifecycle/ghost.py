@@ -333,7 +333,8 @@ def on_seen(ghost: Ghost, poll: Poll, sight: Sight) -> Ghost:
         if not may_come or ghost.polled_s > BACK_S:
             return on_end(ghost)
     is_stopped = sight is Sight.STOPPED
-    if ghost.status is not None:
+    # A stopped process leaves a stopped remnant, which no report of the body would continue.
+    if ghost.status is not None or (is_stopped and ghost.kind is Kind.REMNANT):
         return ghost.do(Do.WAKE) if is_stopped else ghost
     return ghost if ghost.change is None else _follow_change(ghost, is_stopped=is_stopped)
 
