@@ -275,8 +275,9 @@ class Family:
             self._kernel.raise_total(pid, request.usage)
             self._ghosts.apply(ghost, life.on_status, status)
             await self._ghosts.follow_change(ghost)
-        elif is_final(status) and self.locator.find(parent) == self.locator.node:
-            # The parent has learnt of the end in another way, or does not know the child.
+        elif is_final(status):
+            # The parent has learnt of the end in another way, or has ended itself. If it has
+            # moved on, its ghost or remnant names another node, and ignores this node.
             self._tasks.spawn(self.rpc.tell(call.node, messages.ChildReaped(parent, pid)))
 
     async def _end_orphan(self, ghost: Cell[Ghost]) -> None:
