@@ -174,6 +174,8 @@ class Departures:
             # The later steps would take such a process for ended.
             raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
         await self._dumps.make_ready(pid)
+        while relative := self._find_leaving_relative(pid):
+            await relative.wait(Stage.CONTINUES)
         dump = self._dumps.load(pid, self._criu.choose_mode(pid, whole=whole))
         departure = Departure(dump, target, self._bodies.find(pid), self._kernel.make_id())
         self._all[departure.move] = departure
@@ -189,6 +191,19 @@ class Departures:
                 raise
             # CRIU's errors about a process that has ended meanwhile are useless.
             raise ProcessLookupError(pid) from error
+
+    def _find_leaving_relative(self, pid: int) -> Departure | None:
+        """Return the undecided departure of a body's parent, or of a child that is a body.
+
+        What either of the two leaves here depends on whether the other is here.
+        """
+        parent_of = self._kernel.parent_of
+        for one in self._all.values():
+            is_child = one.body and parent_of(one.pid) == pid
+            is_parent = self._bodies.find(pid) and parent_of(pid) == one.pid
+            if one.stage is Stage.MOVES and (is_child or is_parent):
+                return one
+        return None
 
     # -- until the process is held ---------------------------------------------------------------
 
