@@ -20,7 +20,6 @@ from support.clusters import (
     run_in_ramdisk,
     set_fault,
 )
-from support.deaths import SET
 from support.families import PROGRAM, Parent, check_empty, move
 from support.terminal import PASSWORD, Terminal, attached
 
@@ -74,6 +73,17 @@ def test_it_hears_of_children_that_stayed(trio: Cluster, parent: Parent) -> None
         assert parent.wait(child) == status
     assert parent.ask("poll") == ["none"]
     wait_until(lambda: trio.try_run(1, "ps", "-p", child).status, "the child is gone for all")
+
+
+def test_one_that_moved_while_stopped_hears_of_its_child(trio: Cluster, parent: Parent) -> None:
+    """The remnant of a stopped process is stopped too."""
+    move(trio, parent.pid, 2)
+    child = parent.fork()
+    trio.run(1, "kill", "-STOP", parent.pid)
+    move(trio, parent.pid, 3)
+    trio.run(1, "kill", "-CONT", parent.pid)
+    trio.run(1, "kill", child)
+    assert parent.wait(child) == signal.SIGTERM
 
 
 def test_it_has_children_wherever_it_was(trio: Cluster, parent: Parent) -> None:
@@ -161,12 +171,10 @@ os._exit(7)
     ("start", "steps"),
     [
         ('python3 -c "$0"; :', "C3 G2 G. P2 C. P."),
-        ('python3 -c "$0"; :', "G. P2 C2 P3 C1 C. P."),
-        ('python3 -c "$0"; :', "C2 G2 C3 P2 G. C. P."),
         ('python3 -c "$0"; :', "P2 C2 G2 C3 P3 G. C. P."),
         ('python3 -c "$0" &', "G. P2 C2 C. P1 P."),
     ],
-    ids=["to a stand-in", "from a remnant", "to a remnant", "from a placeholder", "orphans"],
+    ids=["to a stand-in", "from a placeholder", "orphans"],
 )
 def test_a_tree_moves_and_ends(trio: Cluster, start: str, steps: str) -> None:
     """A step moves a process to a node, or ends the process."""
@@ -185,18 +193,9 @@ def test_a_tree_moves_and_ends(trio: Cluster, start: str, steps: str) -> None:
     check_empty(trio)
 
 
-FAILURES = [
-    (2, "arrival-called criu"),
-    (2, "arrival-restoring"),
-    (2, "arrival-ready criu"),
-    (2, "arrival-ended criu"),
-]
-"""Where what goes wrong when what stood for a child is given up."""
-
-
 @pytest.mark.parametrize(
     ("source", "node", "fault"),
-    [*((source, *one) for source in (1, 3) for one in FAILURES), (1, 1, "departure-ready criu")],
+    [(1, 2, "arrival-called criu"), (3, 2, "arrival-ready criu"), (1, 1, "departure-ready criu")],
 )
 def test_one_that_fails_to_come_to_its_parent_ends(
     trio: Cluster, parent: Parent, source: int, node: int, fault: str
@@ -452,33 +451,3 @@ def test_a_parent_hears_of_children_whose_home_has_died(trio: Cluster) -> None:
         assert parent.wait(child) == signal.SIGTERM
     parent.end()
     check_empty(trio)
-
-
-# Shell builtins only: this node's daemon waits for the script.
-HOLDS_ARRIVAL = """\
-exec 8<>/dev/ptmx
-: >/root/crossing.ready
-until [ -e /run/ssi/fault.reached ]; do read -r -t 0.1 -u 8; done; : >/root/crossing.held
-until [ -e /root/crossing.go ]; do read -r -t 0.1 -u 8; done; echo >/run/ssi/fault.reached
-"""
-
-
-def test_a_parent_comes_to_the_node_that_its_child_is_leaving(
-    trio: Cluster, parent: Parent
-) -> None:
-    def wait_file(name: str) -> None:
-        wait_until(lambda: not trio.try_run(1, "test", "-e", f"/root/crossing.{name}").status, name)
-
-    child = parent.fork()
-    move(trio, child, 2)
-    trio.run(3, "sh", "-c", SET, "arrival-begun wait")
-    trio.start(3, "bash", "-c", HOLDS_ARRIVAL)
-    wait_file("ready")
-    leaving = trio.start(1, "migrate", "3", child)
-    wait_file("held")
-    crossed = trio.try_run(1, "sh", "-c", f"migrate 2 {parent.pid}; : >/root/crossing.go")
-    assert leaving.wait() == 0
-    move(trio, parent.pid, 2)
-    trio.run(3, "kill", "-TERM", child)
-    assert parent.wait(child) == signal.SIGTERM
-    assert "its child is being moved already" in crossed.err

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from simulation.outcomes import DEATHS, ENDS, HOME, MOVES, POINTS, SOURCE, STAYS, TARGET, WAYS
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
 from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk
@@ -23,36 +24,7 @@ logger = logging.getLogger(__name__)
 PROGRAM = TOP / "tests/programs/moves.py"
 NODES = (1, 2, 3)
 
-STAYS, MOVES, ENDS = "stays", "moves", "ends"
-
 KINDS = ["daemon", "criu", "connections"]
-
-WAYS = {"away": (1, 2), "on": (2, 3), "home": (2, 1)}
-
-ALWAYS = dict.fromkeys(WAYS, MOVES)
-NEVER = dict.fromkeys(WAYS, STAYS)
-NOT_HOME = {**NEVER, "home": ENDS}
-"""Where it comes home its ghost has been given up by then."""
-AGAIN = {**ALWAYS, "away": STAYS}
-"""Another node's daemon has asked for the move, and asks the next daemon again."""
-
-POINTS = {
-    "departure-begun": {"": AGAIN, "criu": NEVER, "cut": NEVER},
-    "departure-dumped": {"": AGAIN, "criu": NEVER, "cut": NEVER},
-    "departure-sent": {"": AGAIN, "criu": NEVER, "cut": NEVER},
-    "departure-ready": {"": ALWAYS, "criu": {**NEVER, "home": MOVES}, "cut": ALWAYS},
-    "departure-committed": {"": ALWAYS, "criu": AGAIN, "cut": ALWAYS},
-    "departure-followed": {"": ALWAYS, "criu": ALWAYS, "cut": ALWAYS},
-    "departure-done": {"": ALWAYS, "criu": ALWAYS, "cut": ALWAYS},
-    "arrival-begun": {"": NEVER, "cut": ALWAYS},
-    "arrival-called": {"": {"home": ENDS}, "criu": {"home": ENDS}, "cut": {"home": MOVES}},
-    "device-opening": {"": {"away": STAYS, "on": STAYS}},
-    "arrival-restoring": {"": NOT_HOME, "criu": NEVER, "cut": ALWAYS},
-    "arrival-ready": {"": ALWAYS, "criu": dict.fromkeys(WAYS, ENDS), "cut": ALWAYS},
-    "arrival-ended": {"": ALWAYS, "criu": dict.fromkeys(WAYS, ENDS), "cut": ALWAYS},
-}
-"""What comes of it if the daemon that comes there is killed, CRIU is, or all of the daemon's
-connections with other nodes break."""
 
 LEFT = """\
 cd /run/ssi; for left in connections/* departures/* arrivals/* pagers/* kept/* ghosts/* bodies/*; do
@@ -137,13 +109,6 @@ def list_left(cluster: Cluster) -> list[str]:
 def check_settled(cluster: Cluster) -> None:
     """Check that no move has left anything behind."""
     wait_until(lambda: not list_left(cluster), f"{list_left(cluster)} are gone")
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("kind", ["", "criu", "cut"], ids=KINDS)
-def test_something_dies(trio: Cluster, kind: str) -> None:
-    check_moves(trio, kind)
 
 
 @pytest.mark.timeout(900)
@@ -282,41 +247,17 @@ class Counter:
         wait_until(lambda: self._read(".status") == f"{status}\n", f"{self.pid} has ended")
 
 
-SOURCE, TARGET, HOME = "source", "target", "home"
-
-DEATHS = [
-    ("away", "arrival-begun", TARGET, STAYS),
-    ("away", "arrival-ready", TARGET, STAYS),
-    ("away", "arrival-ended", TARGET, ENDS),
-    ("away", "departure-ready", SOURCE, MOVES),
-    ("away", "departure-dumped", SOURCE, ENDS),
-    ("on", "departure-dumped", SOURCE, ENDS),
-    ("on", "departure-ready", SOURCE, ENDS),
-    ("on", "departure-done", SOURCE, MOVES),
-    ("on", "departure-dumped", HOME, MOVES),
-    ("on", "departure-ready", HOME, MOVES),
-    ("on", "departure-committed", HOME, MOVES),
-    ("on", "arrival-ready", TARGET, STAYS),
-    ("on", "arrival-ended", TARGET, ENDS),
-    ("home", "departure-dumped", SOURCE, ENDS),
-    ("home", "departure-ready", SOURCE, MOVES),
-    ("home", "departure-done", SOURCE, MOVES),
-    ("home", "arrival-begun", TARGET, STAYS),
-    ("home", "arrival-restoring", TARGET, STAYS),
-    ("home", "arrival-ended", TARGET, ENDS),
-]
-"""Which node dies at a point of the daemon's there (of the source's, for the home), and what comes
-of the process. What ends with the node that it came from ends with its parent."""
-
 OFTEN = {("away", "departure-ready", SOURCE)}
-"""`make test-all` has the other deaths."""
+SELDOM = {("on", "departure-committed", HOME), ("home", "arrival-restoring", TARGET)}
+"""The simulation has all deaths."""
 
 
 def list_deaths() -> list[object]:
-    """Return DEATHS, marked."""
+    """Return one death for each way and for each victim, marked."""
     return [
         pytest.param(*death, marks=[] if death[:3] in OFTEN else pytest.mark.slow)
         for death in DEATHS
+        if death[:3] in OFTEN | SELDOM
     ]
 
 

@@ -282,10 +282,13 @@ class Belongings:
     sort = returns_later(Sorted())
     list_left = find = returns_later(())
     close = check = wait = stay = follow = open_ports = returns_later(None)
-    begin = refuse = settle = settle_others = returns_later(None)
+    refuse = settle = settle_others = returns_later(None)
     hold = expect = kill = returns(None)
     count_missing = returns(0)
     list_of = returns(NONE)
 
     def __init__(self, ssid):
         self.ssid = ssid
+
+    async def begin(self, *_, **__):
+        """Takes no time: CRIU must not have its verdict at the point "arrival-ended"."""

@@ -76,7 +76,7 @@ async def parent_and_child(world):
     await story.finish(parent_first=world.random.random() < 0.3)
 
 
-@pytest.mark.parametrize("story", [one_process])
+@pytest.mark.parametrize("story", [one_process, parent_and_child])
 def test_the_invariants_hold(story):
     for seed in range(SEED, SEED + RUNS):
         simulate(story, seed, bad_luck=BAD_LUCK)

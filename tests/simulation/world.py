@@ -255,7 +255,7 @@ class Ssid:
 
     def __init__(self, node):
         self.node, self.world, self.is_dead = node, node.world, False
-        self.boot = node.directory.name
+        self.boot, self._stalled = node.directory.name, None
         self.directory = self.world.directory / f"run{next(self.world.numbers)}"
         self.directory.symlink_to(node.directory)
         self.context = contextvars.Context()
@@ -305,8 +305,14 @@ class Ssid:
         if self.is_dead:
             raise Killed
 
+    def stall(self, seconds):
+        """Let all that takes a while take so long."""
+        self._stalled = self.world.spawn(asyncio.sleep(seconds))
+
     async def pause(self):
         await self.world.pause()
+        if self._stalled:
+            await asyncio.shield(self._stalled)
         self.check()
 
     @contextlib.contextmanager

@@ -1,0 +1,152 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A fault at each named point of a move, and the orders in which relatives move."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+
+import pytest
+
+from simulation.kernel import PID
+from simulation.outcomes import DEATHS, ENDS, HOME, MOVES, POINTS, SOURCE, STAYS, TARGET, WAYS
+from simulation.story import EXITED, Story
+from simulation.world import simulate
+
+SEEDS = range(2)
+
+
+def run(play):
+    """Play a story under several timings, and check that it leaves nothing."""
+
+    async def whole(world):
+        story = Story(world)
+        await story.begin()
+        await play(story, world.nodes)
+        await story.finish()
+
+    for seed in SEEDS:
+        simulate(whole, seed)
+
+
+async def move(story, pid, node):
+    assert not await story.move(pid, story.world.nodes[node])
+    await story.settle()
+    assert story.where(pid) == node
+
+
+def set_fault(node, point, kind=""):
+    """Do what base/faults.py does."""
+
+    def kill_criu(pid):
+        if process := node.processes.get(pid):
+            process.end()
+
+    faults = {"": lambda _: node.kill_ssid(), "criu": kill_criu, "cut": lambda _: node.cut()}
+    node.faults[point] = faults[kind]
+
+
+async def check_outcome(story, pid, outcome, source, target):
+    if outcome == ENDS:
+        story.statuses[pid].add(signal.SIGKILL)
+    await story.settle()
+    assert not any(node.faults for node in story.world.nodes.values()), "a point is not reached"
+    assert story.where(pid) == {STAYS: source, MOVES: target, ENDS: 0}[outcome]
+
+
+@pytest.mark.parametrize(
+    ("way", "point", "kind", "outcome"),
+    [
+        (way, point, kind, outcome)
+        for point, kinds in POINTS.items()
+        for kind, ways in kinds.items()
+        for way, outcome in ways.items()
+        if point != "device-opening"
+    ],
+)
+def test_something_dies(way, point, kind, outcome):
+    source, target = WAYS[way]
+
+    async def play(story, nodes):
+        await move(story, PID, source)
+        set_fault(nodes[source if point.startswith("departure") else target], point, kind)
+        story.move(PID, nodes[target])
+        await check_outcome(story, PID, outcome, source, target)
+
+    run(play)
+
+
+@pytest.mark.parametrize(("way", "point", "who", "outcome"), DEATHS)
+def test_a_node_dies(way, point, who, outcome):
+    source, target = WAYS[way]
+    victim = {SOURCE: source, TARGET: target, HOME: 1}[who]
+
+    async def play(story, nodes):
+        await move(story, PID, source)
+        nodes[target if who == TARGET else source].faults[point] = lambda _: nodes[victim].crash()
+        asker = 2 if victim == 3 else 3
+        story.move(PID, nodes[target], asker - 1)
+        await check_outcome(story, PID, outcome, source, target)
+        assert (await nodes[asker].ssid.table.foreign.find(PID) or 0) == story.where(PID)
+
+    run(play)
+
+
+FAILURES = ["arrival-called criu", "arrival-restoring", "arrival-ready criu", "arrival-ended criu"]
+
+
+@pytest.mark.parametrize(
+    ("source", "node", "fault"),
+    [*((source, 2, one) for source in (1, 3) for one in FAILURES), (1, 1, "departure-ready criu")],
+)
+def test_one_that_fails_to_come_to_its_parent_ends(source, node, fault):
+    async def play(story, nodes):
+        child = story.fork(PID)
+        await move(story, PID, 2)
+        await move(story, child, source)
+        set_fault(nodes[node], *fault.split())
+        story.move(child, nodes[2], 2)
+        await check_outcome(story, child, ENDS, source, 2)
+        assert story.world.exits[child] == [signal.SIGKILL]
+
+    run(play)
+
+
+TREES = {
+    "to a stand-in": "C3 G2 G. P2 C. P.",
+    "from a remnant": "G. P2 C2 P3 C1 C. P.",
+    "to a remnant": "C2 G2 C3 P2 G. C. P.",
+    "from a placeholder": "P2 C2 G2 C3 P3 G. C. P.",
+}
+
+
+@pytest.mark.parametrize("name", TREES)
+def test_a_tree_moves_and_ends(name):
+    """A step moves the parent, the child or the grandchild to a node, or ends the process."""
+
+    async def play(story, _):
+        story.fork(story.fork(PID))
+        pids = dict(zip("PCG", story.parents, strict=True))
+        for who, node in TREES[name].split():
+            if node == ".":
+                story.exit(pids[who])
+                await story.settle()
+                assert story.world.exits[pids[who]] == [EXITED]
+            else:
+                await move(story, pids[who], int(node))
+
+    run(play)
+
+
+def test_a_parent_comes_to_the_node_that_its_child_is_leaving():
+    async def play(story, nodes):
+        child = story.fork(PID)
+        await move(story, child, 2)
+        nodes[3].faults["arrival-begun"] = lambda _: nodes[3].ssid.stall(10)
+        leaving = story.move(child, nodes[3])
+        await asyncio.sleep(1)
+        assert "its child is being moved already" in await story.move(PID, nodes[2])
+        assert not await leaving
+        await move(story, PID, 2)
+
+    run(play)
