@@ -244,10 +244,10 @@ class Criu:
         with self.ssid.effect():
             shutil.rmtree(directory, ignore_errors=True)
 
-    def start_dump(self, move, pid, *_):
+    def start_dump(self, move, pids, *_):
         with self.ssid.effect():
             dumper = Dumper(Process(self._node), move)
-            self.ssid.world.spawn(dumper.run([pid]))
+            self.ssid.world.spawn(dumper.run(pids))
         return self.watch(dumper.process.pid)
 
     def watch(self, pid, start_time=None):

@@ -54,12 +54,12 @@ class Story:
 
     # -- people ----------------------------------------------------------------------------------
 
-    def move(self, pid, node, asker=0):
+    def move(self, pid, node, asker=0, descendants=()):
         """Run `migrate` on node `asker` + 1; the task returns the reason for a refusal."""
 
         async def move(ssid):
             try:
-                await ssid.moves.departures.move(pid, node.number, ROOT)
+                await ssid.moves.departures.move(pid, node.number, ROOT, descendants=descendants)
             except SsiError as error:
                 return str(error)
             return ""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The state of one arriving process, and its record for the next ssid."""
+"""The processes that arrive in one move, and their record for the next ssid."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import enum
 import json
 import logging
 import os
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from pathlib import Path
 
 from ssi.common import wire
@@ -76,19 +76,33 @@ class Stood:
 
 
 @dataclasses.dataclass(slots=True, eq=False)
+class Newcomer:
+    """One process of an arrival."""
+
+    spec: Spec
+    body: Cell[Body] | None = None
+    """None for a process that comes home."""
+
+    def make_body(self, bodies: Bodies) -> Body:
+        """Return a new record of the process."""
+        spec = self.spec
+        new = bodies.make(spec.ghost, spec.home, Phase.ARRIVING)
+        return dataclasses.replace(new, tty=spec.tty, pinned=spec.pinned, devices=spec.devices)
+
+
+@dataclasses.dataclass(slots=True, eq=False)
 class Arrival(Progress):
-    """One process on its way here."""
+    """A process, and the descendants that come with it. One record and one verdict serve all."""
 
     _criu: Criu
     directory: Path
     source: int
     """The node that the process leaves."""
-    spec: Spec
+    members: Sequence[Newcomer]
+    """Each after its parent."""
     stage: enum.IntEnum = dataclasses.field(default=Stage.COMES, kw_only=True)
     lazy: bool = False
     """A pager fetches the memory of the process."""
-    body: Cell[Body] | None = None
-    """None for a process that comes home."""
     stood: Stood | None = None
     given_up: bool = False
     """The ghost or stand-in has been given up for the process."""
@@ -108,8 +122,29 @@ class Arrival(Progress):
         return self.directory.name
 
     @property
+    def first(self) -> Newcomer:
+        """The member that CRIU becomes, and that forks the others. `spec` and `pid` are its own."""
+        return self.members[0]
+
+    @property
+    def spec(self) -> Spec:
+        return self.first.spec
+
+    @property
     def pid(self) -> int:
         return self.spec.pid
+
+    @property
+    def descendants(self) -> Sequence[Newcomer]:
+        return self.members[1:]
+
+    @property
+    def pids(self) -> list[int]:
+        return [member.spec.pid for member in self.members]
+
+    @property
+    def bodies(self) -> list[Cell[Body]]:
+        return [member.body for member in self.members if member.body]
 
     @property
     def continues(self) -> bool:
@@ -139,12 +174,6 @@ class Arrival(Progress):
 
     async def wait_over(self) -> None:
         await self._changes.wait_for(lambda: self.step is TargetStep.OVER)
-
-    def make_body(self, bodies: Bodies) -> Body:
-        """Return a new record of the process."""
-        spec = self.spec
-        new = bodies.make(spec.ghost, spec.home, Phase.ARRIVING)
-        return dataclasses.replace(new, tty=spec.tty, pinned=spec.pinned, devices=spec.devices)
 
     @property
     def program(self) -> Program:
@@ -186,12 +215,13 @@ class Arrival(Progress):
 
     @classmethod
     def find(cls, calls: Criu, directory: Path) -> Arrival | None:
-        """Return the arrival that an earlier ssid has saved, without its body."""
+        """Return the arrival that an earlier ssid has saved, without its bodies."""
         try:
             saved = json.loads(read_text(directory / RECORD))
         except (OSError, ValueError):
             return None
-        arrival = cls(calls, directory, saved["source"], wire.get(saved, "spec", Spec))
+        members = [Newcomer(wire.load(Spec, one)) for one in saved["specs"]]
+        arrival = cls(calls, directory, saved["source"], members)
         arrival.step = TargetStep.AWAIT_AGAIN
         if saved["criu"]:
             arrival.restorer = calls.watch_again(*saved["criu"])
@@ -204,7 +234,8 @@ class Arrival(Progress):
 
     def save(self, kernel: LocalKernel) -> None:
         """Record for the next ssid that the process is ready."""
-        saved = {"source": self.source, "spec": self.spec, "criu": self.restorer}
+        specs = [member.spec for member in self.members]
+        saved = {"source": self.source, "specs": specs, "criu": self.restorer}
         kernel.write_line(self.directory / RECORD, wire.encode(saved))
 
     async def has_locks(self) -> bool:

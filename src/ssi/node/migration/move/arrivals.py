@@ -21,7 +21,7 @@ from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import Answer, Question, Verdict
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.move import messages
-from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, Stage
+from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, Newcomer, Stage
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.reception import Reception
 from ssi.node.migration.move.spec import File, Spec
@@ -86,14 +86,15 @@ class Arrivals:
             if arrival is None:
                 self._unrecorded.append(directory)
                 continue
-            body = self._bodies.get(arrival.spec.ghost)
-            arrival.body = body if body and body.now.is_new else None
-            self._locator.begin_arrival(arrival, [arrival.pid])
+            for member in arrival.members:
+                body = self._bodies.get(member.spec.ghost)
+                member.body = body if body and body.now.is_new else None
+            self._locator.begin_arrival(arrival, arrival.pids)
             self._add(arrival)
 
     async def end_unrecorded(self) -> None:
         """End the previous ssid's arrivals that were not ready; the others wait meanwhile."""
-        held = [arrival.body for arrival in self._reception.all.values()]
+        held = [body for arrival in self._reception.all.values() for body in arrival.bodies]
         for body in self._bodies.arriving:
             if body not in held:
                 # The body must end before the process can arrive again.
@@ -119,9 +120,9 @@ class Arrivals:
         self._criu.check_capacity(request.pages, self._pagers.count_missing(), lazy=lazy)
         directory = self._criu.make_directory(move)
         with on_failure(lambda: self._criu.remove_directory(directory)):
-            spec = await self._receive(request, call, directory)
+            members = await self._receive(request, call, directory)
             self._rpc.check_stays()
-        arrival = Arrival(self._criu, directory, call.node, spec, lazy=lazy)
+        arrival = Arrival(self._criu, directory, call.node, members, lazy=lazy)
         self._add(arrival)
         await arrival.wait_settled()
         if arrival.failure:
@@ -137,15 +138,28 @@ class Arrivals:
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
         await self._wait_children(pid)
         # CRIU looks at the process in /proc.
-        self._locator.begin_arrival(arrival, [pid])
-        await self._locator.notify_move(pid)
+        self._locator.begin_arrival(arrival, arrival.pids)
+        for member in arrival.pids:
+            await self._locator.notify_move(member)
+        await self._free_pids(arrival)
         # A stand-in would reap a child that ends after the placeholders are chosen.
         async with self._standing.holding_children(arrival):
             with self._criu.lifting_signal_limit(pid, arrival.directory):
                 await self._restore_with_children(arrival)
+        for one in arrival.descendants:
+            one.body = self._bodies.expect_in_place(one.make_body(self._bodies), one.spec.pid)
         self._family.restore_stops(pid, spec.children)
         arrival.save(self._kernel)
         self._kernel.hit("arrival-ready", arrival.criu_pid)
+
+    async def _free_pids(self, arrival: Arrival) -> None:
+        """Raise CannotMove unless CRIU can fork the descendants: these replace no process."""
+        for member in arrival.descendants:
+            pid = member.spec.pid
+            is_free = await self._locator.stand_ins.make_room(pid) and not self._kernel.exists(pid)
+            if not is_free or member.spec.home == self._locator.node:
+                reason = f"the PID of its descendant {pid} is taken on node{self._locator.node}"
+                raise criu.CannotMove(reason, number=errno.EEXIST)
 
     async def _wait_children(self, pid: int) -> None:
         """Wait until no child is leaving, or raise CannotMove: the child may wait for this move.
@@ -182,8 +196,10 @@ class Arrivals:
             else:
                 await self._restore(arrival)
 
-    async def _receive(self, request: messages.Arrive, call: Call, directory: Path) -> Spec:
-        """Receive images and pages into a directory; return the process's description."""
+    async def _receive(
+        self, request: messages.Arrive, call: Call, directory: Path
+    ) -> list[Newcomer]:
+        """Receive images and pages into a directory; return the processes."""
         ghost = self._ghosts.find(request.pid)
         takes_place = ghost is not None and ghost.now.kind == Kind.PLACEHOLDER
         try:
@@ -192,20 +208,20 @@ class Arrivals:
                 connection = await place.accept()
             with connection:
                 await self._criu.receive_images(connection, directory, request)
-                spec = await call.receive(Spec)
-                if spec is None:
+                specs = [await call.receive(Spec) for _ in (request.pid, *request.descendants)]
+                if not all(specs):
                     raise ProtocolError("a move without a description")
                 if request.mode == TransferMode.LATER:
-                    self._pagers.start(directory, spec.pid, call.node, connection)
+                    self._pagers.start(directory, request.pid, call.node, connection)
         except OSError as error:
             raise criu.CannotMove(f"node{self._locator.node} gets no images: {error}") from error
-        return spec
+        return [Newcomer(spec) for spec in specs if spec]
 
     # -- to a node without a ghost or stand-in of the process ------------------------------------
 
     async def _restore(self, arrival: Arrival) -> None:
         """Restore and hold the process; raises CannotMove."""
-        arrival.body = body = self._bodies.expect(arrival.make_body(self._bodies))
+        arrival.first.body = body = self._bodies.expect(arrival.first.make_body(self._bodies))
         try:
             program = await self._find_place(arrival, body)
             with criu.opened(arrival.directory) as (fds, numbers):
@@ -246,26 +262,30 @@ class Arrivals:
             # soon as CRIU has the verdict.
             self._tasks.spawn(self._send_runs(arrival))
             await asyncio.sleep(0)
-        body = arrival.body
         self._locator.end_transit(arrival)
         if arrival.stood:
             arrival.stood.close()
-        if continues and body:
-            self._bodies.begin(body)
         if continues:
+            for body in arrival.bodies:
+                self._bodies.begin(body)
             await self._connections.begin(arrival.move)
         arrival.reach(Stage.CONTINUES if continues else Stage.ENDS)
         await self._relays.begin(arrival.move, continues=continues)
         self._kernel.hit("arrival-ended", arrival.criu_pid)
+        await self._clear_away(arrival)
+
+    async def _clear_away(self, arrival: Arrival) -> None:
+        continues = arrival.continues
         # The record must stay for the next ssid until CRIU has the verdict.
         if arrival.restorer:
             if not continues:
                 arrival.restorer.kill()
             await arrival.restorer.wait_end()
         if continues:
-            self._locator.notify_arrival(arrival.pid, arrival.source)
+            for pid in arrival.pids:
+                self._locator.notify_arrival(pid, arrival.source)
         else:
-            if body:
+            for body in arrival.bodies:
                 await self._end_body(body)
             await self._end_helpers(arrival.move)
             await self._connections.refuse(arrival.move)
@@ -360,7 +380,7 @@ class Arrivals:
             return await self._relays.bring_home(own, saved, flags) if file.relay else os.dup(own)
         if file.process:
             return await self._device.open(file.process, flags)
-        owner, is_own = arrival.body, file.ghost == arrival.spec.ghost
+        owner, is_own = arrival.first.body, file.ghost == arrival.spec.ghost
         if not file.node or (owner is None and is_own):
             handle = FD_MASK  # this handle leads nowhere: EIO
             opened = await self._device.open(handle, flags, file.pipe)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One process that leaves this node."""
+"""The processes that leave this node in one move, and their record for the next ssid."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import enum
 import json
 from collections.abc import Collection, Sequence
 from pathlib import Path
+from typing import Any
 
 from ssi.common import wire
 from ssi.node.base.smallfiles import read_line
@@ -53,29 +54,74 @@ class Plan(wire.Value):
 
 
 @dataclasses.dataclass(slots=True, eq=False)
-class Departure(Progress):
-    """One process on its way."""
+class Leaver:
+    """One process of a departure."""
 
-    dump: Dump
-    target: int
+    pid: int
+    start_time: int
     body: Cell[Body] | None
     """The process as a body of this node; None for a process at home."""
     keeper: str
     """The id of the ghost that the process becomes here, unless the process is killed."""
+    plan: Plan = dataclasses.field(default_factory=Plan)
+    children: Sequence[Child] = ()
+    shared: Collection[int] = ()
+    """The descriptors whose files or peers other processes had when the process was frozen."""
+
+    @property
+    def ghost(self) -> str:
+        return self.body.now.id if self.body else self.keeper
+
+    def dump(self) -> dict[str, object]:
+        """Return the argument for `load`."""
+        return {
+            "pid": self.pid,
+            "start_time": self.start_time,
+            "body": self.body.now.id if self.body else "",
+            "keeper": self.keeper,
+            "plan": self.plan,
+        }
+
+    @classmethod
+    def load(cls, saved: dict[str, Any], bodies: Bodies) -> Leaver:
+        body, plan = bodies.get(saved["body"]), Plan(**saved["plan"])
+        return cls(saved["pid"], saved["start_time"], body, saved["keeper"], plan)
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class Departure(Progress):
+    """A process, and the descendants that go with it.
+
+    They share one dump, one course and one record. So one write commits the move for all of them.
+    """
+
+    dump: Dump
+    target: int
+    members: Sequence[Leaver]
+    """Each after its parent."""
     stage: enum.IntEnum = dataclasses.field(default=Stage.MOVES, kw_only=True)
     resumed: bool = False
     """An earlier ssid began this departure."""
     takes_place: bool = False
     """The target gives up a placeholder: if the restore fails, the parent sees the process end."""
-    children: Sequence[Child] = ()
-    shared: Collection[int] = ()
-    """The descriptors whose files or peers other processes had when the process was frozen."""
-    plan: Plan = dataclasses.field(default_factory=Plan)
     course: Course = dataclasses.field(default_factory=Course)
 
     @property
-    def pid(self) -> int:
-        return self.dump.pid
+    def first(self) -> Leaver:
+        """The only member whose parent stays behind."""
+        return self.members[0]
+
+    @property
+    def descendants(self) -> Sequence[Leaver]:
+        return self.members[1:]
+
+    @property
+    def pids(self) -> list[int]:
+        return [member.pid for member in self.members]
+
+    @property
+    def bodies(self) -> list[Cell[Body]]:
+        return [member.body for member in self.members if member.body]
 
     @property
     def directory(self) -> Path:
@@ -86,13 +132,14 @@ class Departure(Progress):
         return self.directory.name
 
     @property
-    def ghost(self) -> str:
-        return self.body.now.id if self.body else self.keeper
+    def goes_home(self) -> bool:
+        """Whether the first member's ghost is on the target."""
+        return self.first.body is not None and self.first.body.now.home == self.target
 
     @property
-    def goes_home(self) -> bool:
-        """Whether the ghost of the process is on the target."""
-        return self.body is not None and self.body.now.home == self.target
+    def is_reversible(self) -> bool:
+        """Whether the move can still be undone when CRIU fails to release the processes."""
+        return not self.bodies and not self.descendants
 
     @property
     def continues(self) -> bool:
@@ -102,14 +149,10 @@ class Departure(Progress):
     def save(self, kernel: LocalKernel) -> None:
         """Record the departure for the next ssid."""
         saved = {
-            "pid": self.pid,
-            "start_time": self.dump.start_time,
+            "members": self.members,
             "target": self.target,
             "criu": self.dump.criu,
-            "keeper": self.keeper,
             "takes_place": self.takes_place,
-            "body": self.body.now.id if self.body else "",
-            "plan": self.plan,
             "course": self.course.resumed,
         }
         kernel.write_line(self.directory / RECORD, wire.encode(saved))
@@ -121,14 +164,12 @@ class Departure(Progress):
             saved = json.loads(read_line(directory / RECORD))
         except (OSError, ValueError):
             return None
-        dump = dumps.resume(saved["pid"], saved["start_time"], directory, saved["criu"])
+        members = [Leaver.load(one, bodies) for one in saved["members"]]
         return cls(
-            dump,
+            dumps.resume(members[0].pid, members[0].start_time, directory, saved["criu"]),
             saved["target"],
-            bodies.get(saved["body"]),
-            saved["keeper"],
+            members,
             resumed=True,
             takes_place=saved["takes_place"],
-            plan=Plan(**saved["plan"]),
             course=wire.load(Course, saved["course"]),
         )

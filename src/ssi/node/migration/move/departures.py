@@ -9,7 +9,7 @@ import errno
 import functools
 import logging
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 from ssi.common.errors import NodeLost, SsiError
@@ -21,26 +21,23 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import STILL_S, Fate, wait_first
 from ssi.node.migration.move import messages
-from ssi.node.migration.move.departure import Departure, Stage
+from ssi.node.migration.move.departure import Departure, Leaver, Stage
 from ssi.node.migration.move.dumps import STAYS, Dumps
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.handover import Handover
+from ssi.node.migration.move.inspection import Inspection
 from ssi.node.migration.obstacles import threads
 from ssi.node.migration.obstacles.obstacles import (
-    LOOK_AGAIN_S,
-    LOOKS,
     raise_refusal,
 )
 from ssi.node.process.inquiries import NOBODY, Reply
-from ssi.node.process.lifecycle.body import on_freeze, on_move_end
+from ssi.node.process.lifecycle.body import on_move_end
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.messages import ChildLeft
 from ssi.node.process.wiring import ProcessTable
 
 logger = logging.getLogger(__name__)
 
-EXECUTES_S = 0.5
-"""A child that has not begun its own program by then goes on with its parent's."""
 REMEMBERED_S = 300.0
 """A request that is repeated later moves the process to the same target again."""
 TRIES = 3
@@ -56,8 +53,7 @@ class Departures:
     for the first, and otherwise waits until the earlier departure is over. A repeated request gets
     the first one's answer. No move begins before the recovery is over.
 
-    The last look for obstacles is at the frozen process, which can share nothing new. A process
-    whose move fails gets its connections back. protocol.py decides which of the two copies runs.
+    A process whose move fails gets its connections back. protocol.py decides which copy runs.
     """
 
     def __init__(self, table: ProcessTable, equipment: Equipment, dumps: Dumps, ics: Ics) -> None:
@@ -70,9 +66,9 @@ class Departures:
         self._recovery = table.recovery
         self._criu = equipment.criu
         self._connections = equipment.connections
-        self._obstacles = equipment.obstacles
         self._relays = equipment.relays
         self._handover = Handover(table.family, equipment)
+        self._inspection = Inspection(table.locator, equipment, self._handover)
         self._dumps = dumps
         self._ics = ics
         self._all: dict[str, Departure] = {}
@@ -96,12 +92,22 @@ class Departures:
 
     # -- requests for a move ---------------------------------------------------------------------
 
-    async def move(self, pid: int, target: int, caller: Caller, *, whole: bool = False) -> None:
+    async def move(
+        self,
+        pid: int,
+        target: int,
+        caller: Caller,
+        *,
+        whole: bool = False,
+        descendants: Sequence[int] = (),
+    ) -> None:
         """Move a process of any node to `target`; raises SsiError with the reason for a failure.
 
         With `whole` the process waits on the target for all its memory, however large.
+        `descendants` move along or not at all; each is listed after its parent.
         """
-        request, reply = messages.Move(pid, target, caller, self._kernel.make_id(), whole), NOBODY
+        request = messages.Move(pid, target, caller, self._kernel.make_id(), whole, descendants)
+        reply = NOBODY
         for _ in range(TRIES):
             reply = await self._foreign.ask_where(request)
             # The process may have left the asked node, whose ssid died before answering.
@@ -124,7 +130,8 @@ class Departures:
             # The process is CRIU now, which belongs to root.
             if Transit.RETURNING in self._locator.transit_of(pid):
                 return Reply(errno.EALREADY, text=MOVING)
-            self._criu.check_right(pid, request.caller)
+            for member in request.pids:
+                self._criu.check_right(member, request.caller)
             await self._move_alone(request)
         except (ProcessLookupError, FileNotFoundError) as error:
             if self._kernel.is_ending(pid):
@@ -142,42 +149,46 @@ class Departures:
 
     async def _move_alone(self, request: messages.Move) -> None:
         """Move a process unless the process is moving already."""
-        pid, target, whole = request.pid, request.target, request.whole
-        if Transit.LEAVING in self._locator.transit_of(pid):
+        pids, target = set(request.pids), request.target
+        if any(Transit.LEAVING in self._locator.transit_of(pid) for pid in pids):
             raise CannotMove(MOVING, number=errno.EALREADY)
-        self._locator.begin_departure(request.once, [pid])
+        self._locator.begin_departure(request.once, pids)
         try:
-            for before in [one for one in self._all.values() if one.pid == pid]:
+            for before in [one for one in self._all.values() if pids.intersection(one.pids)]:
                 # The process has come back since that move, or an earlier ssid began that move.
                 await before.wait(Stage.STAYED)
-                if before.resumed and before.continues and before.target == target:
+                is_same = before.target == target and pids.issubset(before.pids)
+                if before.resumed and before.continues and is_same:
                     return
             if target != self._locator.node:
-                await self._move_patiently(pid, target, whole=whole)
+                await self._move_patiently(request)
         finally:
             self._locator.end_transit(request.once)
 
-    async def _move_patiently(self, pid: int, target: int, *, whole: bool) -> None:
+    async def _move_patiently(self, request: messages.Move) -> None:
         """Move a process, and begin again if the process has changed meanwhile."""
         for _ in range(CHANGES):
             try:
-                return await self._move(pid, target, whole=whole)
+                return await self._move(request)
             except Changed as error:
-                logger.info("process %d: %s; the move begins again", pid, error)
-        return await self._move(pid, target, whole=whole)
+                logger.info("process %d: %s; the move begins again", request.pid, error)
+        return await self._move(request)
 
-    async def _move(self, pid: int, target: int, *, whole: bool) -> None:
+    async def _move(self, request: messages.Move) -> None:
         """Return when the process runs on the target; raises CannotMove, ProcessLookupError."""
+        pid, target = request.pid, request.target
         if not self._rpc.is_alive(target):
             raise CannotMove(f"node{target} is not up", number=errno.EHOSTDOWN)
-        if self._criu.has_lost_first(pid):
+        if any(map(self._criu.has_lost_first, request.pids)):
             # The later steps would take such a process for ended.
             raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
-        await self._dumps.make_ready(pid)
+        for member in request.pids:
+            await self._dumps.make_ready(member)
         while relative := self._find_leaving_relative(pid):
             await relative.wait(Stage.CONTINUES)
-        dump = self._dumps.load(pid, self._criu.choose_mode(pid, whole=whole))
-        departure = Departure(dump, target, self._bodies.find(pid), self._kernel.make_id())
+        members = [self._make_member(one) for one in request.pids]
+        mode = self._criu.choose_mode(pid, whole=request.whole)
+        departure = Departure(self._dumps.load(pid, mode, request.descendants), target, members)
         self._all[departure.move] = departure
         moving = self._tasks.spawn(self._carry(departure))
         await wait_first([asyncio.shield(moving), departure.wait(Stage.RUNS)])
@@ -192,6 +203,10 @@ class Departures:
             # CRIU's errors about a process that has ended meanwhile are useless.
             raise ProcessLookupError(pid) from error
 
+    def _make_member(self, pid: int) -> Leaver:
+        start_time = self._kernel.find_start(pid)
+        return Leaver(pid, start_time, self._bodies.find(pid), self._kernel.make_id())
+
     def _find_leaving_relative(self, pid: int) -> Departure | None:
         """Return the undecided departure of a body's parent, or of a child that is a body.
 
@@ -199,8 +214,8 @@ class Departures:
         """
         parent_of = self._kernel.parent_of
         for one in self._all.values():
-            is_child = one.body and parent_of(one.pid) == pid
-            is_parent = self._bodies.find(pid) and parent_of(pid) == one.pid
+            is_child = one.first.body and parent_of(one.first.pid) == pid
+            is_parent = self._bodies.find(pid) and parent_of(pid) in one.pids
             if one.stage is Stage.MOVES and (is_child or is_parent):
                 return one
         return None
@@ -209,17 +224,17 @@ class Departures:
 
     def _end(self, departure: Departure) -> None:
         del self._all[departure.move]
-        if departure.body:
-            self._bodies.apply(departure.body, on_move_end)
+        for body in departure.bodies:
+            self._bodies.apply(body, on_move_end)
         self._tasks.spawn(self._relays.settle(departure.move, left=departure.continues))
         departure.reach(Stage.LEFT if departure.continues else Stage.STAYED)
 
     async def _carry(self, departure: Departure) -> None:
         """Move the process; raises SsiError, ProcessLookupError if the process stays."""
-        pid, target = departure.pid, departure.target
+        pid, target = departure.first.pid, departure.target
         logger.info("move %s: process %d to node%d", departure.move, pid, target)
         # Meanwhile the target prepares for the process, and CRIU loads.
-        inspecting = asyncio.ensure_future(self._inspect(departure))
+        inspecting = asyncio.ensure_future(self._inspection.check_running(departure))
         inspecting.add_done_callback(lambda task: task.cancelled() or task.exception())
         try:
             async with self._reach(departure) as (stream, connection):
@@ -236,43 +251,23 @@ class Departures:
             if not departure.continues:
                 await self._connections.stay(departure.move)
             self._end(departure)
-            await self._locator.notify_move(pid)
-
-    async def _inspect(self, departure: Departure) -> None:
-        """Look for obstacles to the move; raises CannotMove, ProcessLookupError."""
-        found = await self._obstacles.find(departure.pid)
-        lasting = set(found)
-        if found:
-            await self._wait_executed(departure.pid)
-        for _ in range(LOOKS - 1):
-            if lasting:
-                await asyncio.sleep(LOOK_AGAIN_S)
-                found = await self._obstacles.find(departure.pid)
-                # A running process may have a new child at each look: the frozen process decides.
-                lasting &= set(found)
-        if lasting:
-            raise CannotMove("; ".join(found), number=errno.EBUSY)
-        self._handover.check_parent(departure)
-        self._handover.check_home(departure)
-        if departure.goes_home and self._kernel.read_status(departure.pid).get("NoNewPrivs") == [
-            "1"
-        ]:
-            # The ghost becomes the process through a set-user-ID root program.
-            raise CannotMove("the process may get no new privileges, and so cannot come home")
+            for member in departure.pids:
+                await self._locator.notify_move(member)
 
     @contextlib.asynccontextmanager
     async def _reach(
         self, departure: Departure
     ) -> AsyncIterator[tuple[Stream[None], socket.socket]]:
         """Announce the process to the target; yield the ICS call and a connection for bytes."""
-        pid = departure.pid
+        pid, *descendants = pids = departure.pids
         request = messages.Arrive(
             departure.move,
             pid,
             departure.dump.mode,
-            self._criu.count_pages(pid),
-            self._criu.count_own(pid),
+            sum(map(self._criu.count_pages, pids)),
+            sum(map(self._criu.count_own, pids)),
             tuple(self._criu.list_instructions()),
+            descendants,
         )
         async with self._ics.call(departure.target, request) as stream:
             expected = await stream.receive(messages.Expected)
@@ -294,11 +289,11 @@ class Departures:
     ) -> None:
         """Dump the process, and have the target restore the process; raises CannotMove."""
         dump = departure.dump
-        if waiting := await self._connections.close(departure.move, departure.pid):
-            raise CannotMove(
-                f"the process has not accepted {waiting} connections", number=errno.EAGAIN
-            )
-        dump.prepare = functools.partial(self._inspect_frozen, departure)
+        for pid in departure.pids:
+            if waiting := await self._connections.close(departure.move, pid):
+                reason = f"the process has not accepted {waiting} connections"
+                raise CannotMove(reason, number=errno.EAGAIN)
+        dump.prepare = functools.partial(self._inspection.check_frozen, departure)
         dump.begin(connection)
         refused = asyncio.ensure_future(stream.answer())
         is_dumped = False
@@ -316,38 +311,6 @@ class Departures:
                     connection.shutdown(socket.SHUT_RDWR)
             await dump.criu.wait_end()
 
-    async def _inspect_frozen(self, departure: Departure) -> None:
-        """Find the facts on which the move rests, and hold the packets back; raises CannotMove.
-
-        The process ran after the first inspection. A frozen process shares nothing new, so CRIU
-        reads the final state of each object that is private now. Another object may look private
-        later, when its other users have changed it and gone.
-        """
-        pid = departure.pid
-        if departure.body and not departure.dump.is_decided:
-            self._bodies.apply(departure.body, on_freeze)
-            # From now on the parent's arrival waits for this move (Arrivals._wait_children).
-            if self._locator.transit_of(self._kernel.parent_of(pid)) & Transit.RESTORING:
-                raise Changed("its parent is being moved already", number=errno.EALREADY)
-        inspect = functools.partial(self._obstacles.find, pid, tracer=departure.dump.criu.pid)
-        if await inspect():
-            await self._wait_executed(pid)
-            if found := await inspect():
-                raise Changed("; ".join(found), number=errno.EBUSY)
-        departure.shared = await asyncio.to_thread(self._criu.find_shared, pid)
-        # Nothing would release the packets of a move that has ended during the inspection.
-        if departure.dump.is_decided:
-            raise CannotMove("the move has ended")
-        try:
-            self._connections.hold(departure.move, pid)
-        except OSError as error:
-            raise Changed(f"its connections: {error}", number=errno.EAGAIN) from error
-
-    async def _wait_executed(self, parent: int) -> None:
-        """Wait until children have begun their programs: before that they share all descriptors."""
-        forks = [pid for pid in self._kernel.list_children(parent) if self._kernel.is_fork(pid)]
-        await wait_until(lambda: not any(map(self._kernel.is_fork, forks)), timeout_s=EXECUTES_S)
-
     # -- departures that an earlier ssid began ---------------------------------------------------
 
     async def settle(self) -> None:
@@ -364,7 +327,7 @@ class Departures:
 
     async def _on_restart(self) -> None:
         """Free the bodies whose moves were not on record yet, once their states are up to date."""
-        moving = [departure.body for departure in self._all.values()]
+        moving = [body for departure in self._all.values() for body in departure.bodies]
         for body in self._bodies.cells:
             if body not in moving:
                 self._bodies.apply(body, on_move_end)
@@ -381,7 +344,8 @@ class Departures:
     async def _finish(self, departure: Departure) -> None:
         """Go on from the recorded step; a process that is not ready on its target stays here."""
         await self._recovery.wait()
-        departure.children = self._family.list_children(departure.pid)
+        for member in departure.members:
+            member.children = self._handover.list_children(departure, member)
         try:
             await self._handover.run(departure)
         except SsiError as error:
@@ -396,7 +360,7 @@ class Departures:
 
     async def _answer_child_left(self, request: ChildLeft, _: Call) -> None:
         """Note a child's new place once its parent rests: a move has its own list of children."""
-        while moving := [one for one in self._all.values() if one.pid == request.parent]:
+        while moving := [one for one in self._all.values() if request.parent in one.pids]:
             await moving[0].wait(Stage.STAYED)
         self._family.on_child_left(request.parent, request.pid, request.home)
 
@@ -409,5 +373,6 @@ class Departures:
     async def _answer_runs(self, request: messages.Runs, _: Call) -> None:
         departure = self._all.get(request.move)
         if departure and departure.continues:
-            await self._locator.notify_move(departure.pid)
+            for pid in departure.pids:
+                await self._locator.notify_move(pid)
             departure.reach(Stage.RUNS)

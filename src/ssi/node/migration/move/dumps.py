@@ -8,10 +8,11 @@ import dataclasses
 import enum
 import os
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.waiting import wait_until
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import Answer, Question, Verdict
@@ -71,6 +72,8 @@ class Dump(Progress):
     refusal: CannotMove | None = None
     answer: Answer = STAYS
     """The verdict on the process, for CRIU."""
+    answers: Mapping[int, Answer] = dataclasses.field(default_factory=dict)
+    """The verdicts that differ from `answer`, by PID. CRIU asks for each held process."""
     failure: int = 0
     """The errno of CRIU's last failure."""
     nices: dict[int, int] = dataclasses.field(default_factory=dict)
@@ -114,10 +117,10 @@ class Dump(Progress):
         if self.stage < Stage.HELD and self.fate != Fate.GONE:
             raise CriuKilled
 
-    def decide(self, answer: Answer) -> None:
+    def decide(self, answer: Answer, answers: Mapping[int, Answer] | None = None) -> None:
         """Give CRIU this verdict, unless CRIU has a verdict already."""
         if self.stage < Stage.DECIDED:
-            self.answer = answer
+            self.answer, self.answers = answer, answers or {}
             self.reach(Stage.DECIDED)
 
     async def on_question(self, question: Question, number: int) -> Answer:
@@ -135,7 +138,7 @@ class Dump(Progress):
         if question == Question.HELD:
             self.reach(Stage.HELD)
             await self.wait(Stage.DECIDED)
-            return self.answer
+            return self.answers.get(number, self.answer)
         if question == Question.DONE and self._kernel.hit("departure-followed", self.criu.pid):
             return Answer(Verdict.CONTINUE)
         if question == Question.DONE and self.stage < Stage.DONE:
@@ -175,7 +178,9 @@ class Dumps:
         )
         await self._criu.learn_kernel()
 
-    def load(self, pid: int, mode: TransferMode = TransferMode.BY_CRIU) -> Dump:
+    def load(
+        self, pid: int, mode: TransferMode = TransferMode.BY_CRIU, descendants: Sequence[int] = ()
+    ) -> Dump:
         """Have CRIU be loaded, and do nothing to a process yet; raises ProcessLookupError."""
         start_time = self._kernel.find_start(pid)
         if not start_time and self._kernel.is_ending(pid):  # PID 1 may begin in the first tick
@@ -183,7 +188,8 @@ class Dumps:
         move = self._kernel.make_id()
         directory = self._criu.departures / move
         directory.mkdir(mode=0o700, parents=True)
-        dumper = self._criu.start_dump(move, pid, directory, mode)
+        with on_failure(lambda: self._criu.remove_directory(directory)):
+            dumper = self._criu.start_dump(move, [pid, *descendants], directory, mode)
         dump = Dump(self._kernel, self._criu, pid, start_time, directory, dumper, mode)
         self._add(dump)
         return dump

@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import errno
 import logging
 import os
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base.pids import origin_of
@@ -18,13 +19,13 @@ from ssi.node.migration.criu.barrier import Answer, Verdict, make_ghost
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import CriuKilled, Fate, wait_first
 from ssi.node.migration.move import dumps, messages
-from ssi.node.migration.move.departure import Departure, Plan, Stage
+from ssi.node.migration.move.departure import Departure, Leaver, Plan, Stage
 from ssi.node.migration.move.descriptors import Sorted, refuse_descriptors
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.protocol import Step, step
 from ssi.node.migration.move.spec import Spec
 from ssi.node.objects.notices import NoticesMissed
-from ssi.node.process.family import Family
+from ssi.node.process.family import Child, Family
 from ssi.node.process.lifecycle.body import Phase, on_leave
 from ssi.node.process.lifecycle.ghost import Contact, Ghost, Kind, on_forget
 from ssi.node.process.lifecycle.users import Users
@@ -33,12 +34,17 @@ from ssi.node.process.messages import BodyMoves, FindBody
 logger = logging.getLogger(__name__)
 
 MOST_ANCESTORS = 32
+KILLED = "the process or its target node has been killed"
 
 Action = Callable[[Departure], Awaitable[None]]
 
 
 class Handover:
-    """The source's messages and actions while the process is held."""
+    """The source's messages and actions while the processes are held.
+
+    Each step is done for all members before the next begins. Once one member's ghost names the
+    target, no member runs here again: all continue there, or all are killed.
+    """
 
     def __init__(self, family: Family, equipment: Equipment) -> None:
         self._connections = equipment.connections
@@ -55,9 +61,9 @@ class Handover:
         self, departure: Departure, stream: Stream[None], connection: socket.socket
     ) -> None:
         """Have the target restore and run the held process; raises SsiError."""
-        spec = await self._make_ready(departure)
+        specs = [await self._make_ready(departure, member) for member in departure.members]
         departure.save(self._kernel)
-        await self.run(departure, lambda _: self._offer(departure, spec, stream, connection))
+        await self.run(departure, lambda _: self._offer(departure, specs, stream, connection))
 
     async def run(self, departure: Departure, offer: Action | None = None) -> None:
         """Carry out the remaining steps; raises the first error if the process stays."""
@@ -88,22 +94,24 @@ class Handover:
 
     # -- images and description ------------------------------------------------------------------
 
-    async def _make_ready(self, departure: Departure) -> Spec:
+    async def _make_ready(self, departure: Departure, member: Leaver) -> Spec:
         """Plan the ghost that stays here, and rewrite the images for the target."""
-        pid, body, directory = departure.pid, departure.body, departure.directory
-        departure.children = self._family.list_children(pid)
-        found = await self._files.sort(pid, body, directory, departure.keeper, departure.shared)
-        there = [body] if body and departure.goes_home else list(found.owners.values())
+        pid, body, directory = member.pid, member.body, departure.directory
+        member.children = self.list_children(departure, member)
+        found = await self._files.sort(pid, body, directory, member.keeper, member.shared)
+        there = (
+            [body] if body and body.now.home == departure.target else list(found.owners.values())
+        )
         owner = next((one for one in there if one.now.home == departure.target), None)
         left = await self._files.list_left(pid, owner) if owner else []
         clocks = await self._criu.prepare_images(pid, directory, departure.dump.mode)
-        departure.plan = self._plan(departure, found)
+        member.plan = self._plan(departure, member, found)
         group, session, tty = (int(field) for field in self._kernel.read_stat(pid)[2:5])
-        parent = self._parent_of(departure)
+        parent = self._parent_of(member)
         return Spec(
             pid,
             body.now.home if body else self._locator.node,
-            departure.ghost,
+            member.ghost,
             parent,
             self._list_ancestors(parent, session),
             group,
@@ -112,7 +120,7 @@ class Handover:
             self._locator.stand_ins.devices_of(pid),
             bool(body and body.now.pinned),
             found.files,
-            departure.children,
+            [child for child in member.children if child.pid not in departure.pids],
             self._criu.list_locks(pid),
             left,
             clocks,
@@ -120,25 +128,34 @@ class Handover:
             self._kernel.read_usage(pid),
         )
 
-    def _plan(self, departure: Departure, found: Sorted) -> Plan:
+    def list_children(self, departure: Departure, member: Leaver) -> list[Child]:
+        """Return a member's children. A body that moves along leaves no ghost to report on."""
+        along = {body.now.pid for body in departure.bodies}
+        return [
+            dataclasses.replace(child, node=0) if child.pid in along else child
+            for child in self._family.list_children(member.pid)
+        ]
+
+    def _plan(self, departure: Departure, member: Leaver, found: Sorted) -> Plan:
         kind: Kind | str = Kind.GHOST
-        if departure.body:
-            children_here = any(one.node == self._locator.node for one in departure.children)
+        if member.body:
+            children_here = any(one.node == self._locator.node for one in member.children)
             kind = Kind.REMNANT if found.kept or children_here else ""
-            parent = self._kernel.parent_of(departure.pid)
-            if origin_of(parent) and not self._locator.only_holds_pid(parent):
+            parent = self._kernel.parent_of(member.pid)
+            stays = origin_of(parent) and parent not in departure.pids
+            if stays and not self._locator.only_holds_pid(parent):
                 kind = Kind.PLACEHOLDER
         owners = [(owner.now.home, owner.now.id) for owner in found.owners.values()]
         return Plan(kind, found.kept, found.halves, owners)
 
-    def _parent_of(self, departure: Departure) -> int:
+    def _parent_of(self, member: Leaver) -> int:
         """Return the parent of the process; 0 if neither the parent nor its stand-in is here."""
-        parent = self._kernel.parent_of(departure.pid)
+        parent = self._kernel.parent_of(member.pid)
         above = self._locator.stand_ins.find(parent)
         if above and above.now.is_substitute:
             return above.now.stands_for
         is_visitor = above is None or above.now.is_for_visitors
-        is_nobodys = departure.body and is_visitor and departure.plan.kind != Kind.PLACEHOLDER
+        is_nobodys = member.body and is_visitor and member.plan.kind != Kind.PLACEHOLDER
         return 0 if is_nobodys else parent
 
     def _list_ancestors(self, pid: int, session: int) -> list[int]:
@@ -156,7 +173,11 @@ class Handover:
     # -- until the process is ready --------------------------------------------------------------
 
     async def _offer(
-        self, departure: Departure, spec: Spec, stream: Stream[None], connection: socket.socket
+        self,
+        departure: Departure,
+        specs: Sequence[Spec],
+        stream: Stream[None],
+        connection: socket.socket,
     ) -> None:
         watches = self._criu.list_watches(departure.directory)
         try:
@@ -166,16 +187,17 @@ class Handover:
         if departure.dump.mode == TransferMode.LATER:
             # From now on only the page server and the pager use the connection.
             connection.close()
-        if self._criu.has_events(departure.pid, watches):
+        if self._criu.has_events(departure.first.pid, watches):
             raise Changed("a watched file has changed (inotify)", number=errno.EAGAIN)
         self._kernel.hit("departure-sent", departure.dump.criu.pid)
         if departure.goes_home or departure.takes_place:
             await departure.dump.hold()
         else:
             departure.dump.criu.check()
-        await stream.send(spec)
+        for spec in specs:
+            await stream.send(spec)
         await self._await_ready(departure, stream)
-        if self._criu.has_events(departure.pid, watches):
+        if self._criu.has_events(departure.first.pid, watches):
             # The events may be older than the target's watches, and it is too late to refuse.
             await self._rpc.tell(departure.target, NoticesMissed())
         self._kernel.hit("departure-ready", departure.dump.criu.pid)
@@ -183,7 +205,8 @@ class Handover:
     async def _ask(self, departure: Departure) -> None:
         if not (await self._ask_target(departure)).ready:
             raise CannotMove("the process was not ready yet")
-        if not departure.body and (not departure.plan.kind or departure.dump.criu.ended.is_set()):
+        has_ended = departure.dump.criu.ended.is_set()
+        if any(not one.body and (not one.plan.kind or has_ended) for one in departure.members):
             raise CriuKilled  # CRIU released the process while no ssid ran
 
     async def _await_ready(self, departure: Departure, stream: Stream[None]) -> None:
@@ -215,106 +238,124 @@ class Handover:
     # -- the process stays -----------------------------------------------------------------------
 
     async def _undo(self, departure: Departure) -> None:
-        if ghost := self._ghosts.get(departure.keeper):
-            self._ghosts.apply(ghost, on_forget)
-        await self._notify_relatives(departure, self._locator.node)
+        for member in departure.members:
+            if ghost := self._ghosts.get(member.keeper):
+                self._ghosts.apply(ghost, on_forget)
+        for member in departure.members:
+            await self._notify_relatives(member, self._locator.node)
 
     async def _refuse(self, departure: Departure) -> None:
         await self._rpc.tell(departure.target, messages.EndArrival(departure.move, continues=False))
 
     async def _check(self, departure: Departure) -> None:
-        """Raise CannotMove if the failed move has cost the process its ghost or placeholder."""
-        body, is_lost = departure.body, False
-        # The ghost may have taken the first request, whose answer is lost, and ended since.
-        is_in_doubt = departure.course.is_redirected and self._rpc.has_repeated
-        if body and (departure.goes_home or (is_in_doubt and self._rpc.is_up(body.now.home))):
-            with contextlib.suppress(NodeLost):  # then the ghost's fate is unknown
-                is_lost = (
-                    await self._rpc.ask(body.now.home, FindBody(body.now.id)) != self._locator.node
-                )
+        """Raise CannotMove if the failed move has cost a member its ghost or placeholder."""
+        # A ghost may have taken the request: its answer is lost, or a later ghost has refused.
+        may_be_named = self._rpc.has_repeated or departure.descendants
+        is_in_doubt, is_lost = departure.course.is_redirected and may_be_named, False
+        for body in departure.bodies:
+            home, request = body.now.home, FindBody(body.now.id)
+            if home == departure.target or (is_in_doubt and self._rpc.is_up(home)):
+                with contextlib.suppress(NodeLost):  # then the ghost's fate is unknown
+                    is_lost |= await self._rpc.ask(home, request) != self._locator.node
         if departure.takes_place and not is_lost:
             is_lost = (await self._ask_target(departure)).given_up
         if is_lost:
             raise CannotMove("the parent has seen the process end")
 
     async def _kill(self, departure: Departure) -> None:
-        if departure.body and departure.goes_home:
-            self._bodies.apply(departure.body, on_leave)
+        if departure.first.body and departure.goes_home:
+            self._bodies.apply(departure.first.body, on_leave)
         departure.dump.decide(Answer(Verdict.KILL))
 
     # -- the process leaves ----------------------------------------------------------------------
 
     def check_parent(self, departure: Departure) -> None:
         """Raise CannotMove if no node would report the end of the moved process to its parent."""
-        body = departure.body
-        if body and not body.now.home and self._family.needs_ghost(departure.pid, departure.target):
+        pid, body = departure.first.pid, departure.first.body
+        if body and not body.now.home and self._family.needs_ghost(pid, departure.target):
             reason = "its home is down, and so the process can only follow its parent"
             raise CannotMove(reason, number=errno.EHOSTDOWN)
 
-    def check_home(self, departure: Departure) -> None:
+    def check_home(self, member: Leaver) -> None:
         """Raise CannotMove if a booting home, which asks each node once, could miss its process."""
-        body, home, rpc = departure.body, origin_of(departure.pid), self._rpc
+        body, home, rpc = member.body, origin_of(member.pid), self._rpc
         if body and not body.now.home and rpc.is_coming(home) and not rpc.is_leaving:
             raise CannotMove(f"its home, node{home}, is booting; try again", number=errno.EAGAIN)
 
     async def _hold(self, departure: Departure) -> None:
-        if body := departure.body:
-            await departure.dump.hold()
-            await self._bodies.report_groups()
-            # The ghost takes no report of this node once it names the target.
-            await self._bodies.wait_for(lambda: not body.now.reported or body.now.is_gone)
-            self.check_parent(departure)
-            if departure.plan.kind != Kind.PLACEHOLDER:
-                await self._family.pass_home(departure.pid, body.now.home)
+        if departure.is_reversible:
+            return
+        await departure.dump.hold()
+        await self._bodies.report_groups()
+        # A ghost takes no report of this node once it names the target.
+        first, bodies = departure.first, departure.bodies
+        await self._bodies.wait_for(
+            lambda: all(not body.now.reported or body.now.is_gone for body in bodies)
+        )
+        if departure.descendants and any(body.now.doomed for body in bodies):
+            raise CannotMove(KILLED)  # a ghost's refusal would cost the others their lives
+        self.check_parent(departure)
+        if first.body and first.plan.kind != Kind.PLACEHOLDER:
+            await self._family.pass_home(first.pid, first.body.now.home)
 
     async def _redirect(self, departure: Departure) -> None:
-        pid, body, plan, target = departure.pid, departure.body, departure.plan, departure.target
-        is_named = False
-        if body and not departure.goes_home:
-            with contextlib.suppress(NodeLost):
-                is_named = await self._notify_ghost(departure, body.now.home, body.now.id, target)
-                if not is_named:
-                    raise CannotMove("the process or its target node has been killed")
-        # Once the ghost names the target, there is no way back.
+        target, is_named = departure.target, False
+        for member in departure.members:
+            if member.body and (home := member.body.now.home) != target:
+                with contextlib.suppress(NodeLost):
+                    is_named = await self._notify_ghost(member, home, member.ghost, target)
+                    if not is_named:
+                        raise CannotMove(KILLED)
+        # Once a ghost names the target, there is no way back.
         if not is_named and not self._rpc.is_alive(target):
             raise NodeLost(f"node{target} was lost")
-        if plan.kind and not self._ghosts.get(departure.keeper):
+        for member in departure.members:
+            if member.plan.kind and not self._ghosts.get(member.keeper):
+                self._ghosts.add(self._make_keeper(departure, member))
+        for member in departure.members:
+            await self._notify_relatives(member, target)
+
+    def _make_keeper(self, departure: Departure, member: Leaver) -> Ghost:
+        """Return the record of the ghost that a member becomes here."""
+        body, plan = member.body, member.plan
+        along = {one.now.pid for one in departure.bodies}
+        return Ghost(
+            member.keeper,
+            member.pid,
+            departure.target,
+            member.start_time,
+            kind=Kind(plan.kind),
+            adopted=True,
+            parent=self._kernel.parent_of(member.pid),
             # A placeholder's parent hears of the process from its home, if that is another node.
-            below = body.now.home if body and plan.kind == Kind.PLACEHOLDER else 0
-            users = Users(ended=not plan.kept and plan.kind != Kind.GHOST)
-            ghost = Ghost(
-                departure.keeper,
-                pid,
-                target,
-                departure.dump.start_time,
-                kind=Kind(plan.kind),
-                adopted=True,
-                parent=self._kernel.parent_of(pid),
-                below=below,
-                users=users,
-                contact=Contact.EXPECTED,
-            )
-            self._ghosts.add(ghost)
-        await self._notify_relatives(departure, target)
+            below=body.now.home if body and plan.kind == Kind.PLACEHOLDER else 0,
+            dropped=frozenset(child.pid for child in member.children if child.pid in along),
+            users=Users(ended=not plan.kept and plan.kind != Kind.GHOST),
+            contact=Contact.EXPECTED,
+        )
+
+    def _make_verdict(self, departure: Departure, member: Leaver) -> Answer:
+        if not member.plan.kind:
+            return Answer(Verdict.KILL)
+        pending = self._criu.list_pending(departure.directory)
+        return make_ghost(departure.target, member.plan.kept, pending)
 
     async def _release(self, departure: Departure) -> None:
         self._kernel.hit("departure-committed", departure.dump.criu.pid)
-        if departure.body:
-            self._bodies.apply(departure.body, on_leave)
-        if departure.plan.kind:
-            pending = self._criu.list_pending(departure.directory)
-            departure.dump.decide(make_ghost(departure.target, departure.plan.kept, pending))
-        else:
-            departure.dump.decide(Answer(Verdict.KILL))
+        for body in departure.bodies:
+            self._bodies.apply(body, on_leave)
+        others = {one.pid: self._make_verdict(departure, one) for one in departure.descendants}
+        departure.dump.decide(self._make_verdict(departure, departure.first), others)
         if failure := await self._await_done(departure):
             raise CannotMove(f"the process could not be let go: {os.strerror(failure)}")
 
     async def _commit(self, departure: Departure) -> None:
-        refuse_descriptors(departure.pid, departure.plan.halves)
-        if (body := departure.body) and not departure.plan.kind:
-            await self._bodies.wait_for(lambda: body.now.phase is not Phase.LEFT)
-        self._family.leave(departure.pid)
-        self._family.follow(departure.pid, departure.children)
+        killed = [one.body for one in departure.members if one.body and not one.plan.kind]
+        await self._bodies.wait_for(lambda: all(one.now.phase is not Phase.LEFT for one in killed))
+        for member in departure.members:
+            refuse_descriptors(member.pid, member.plan.halves)
+            self._family.leave(member.pid)
+            self._family.follow(member.pid, member.children)
         self._kernel.hit("departure-done", departure.dump.criu.pid)
         # The connections must follow before the process can move again or come back.
         await self._connections.follow(departure.move, departure.target)
@@ -323,31 +364,32 @@ class Handover:
         await self._connections.open_ports(departure.move, departure.target)
 
     async def _await_done(self, departure: Departure) -> int:
-        """Return 0 when at most a ghost is left of the process here, or an errno."""
+        """Return 0 when at most a ghost is left of each member here, or an errno."""
         dump = departure.dump
         await wait_first([dump.wait(dumps.Stage.DONE), dump.criu.ended.wait()])
-        if dump.stage >= dumps.Stage.DONE and not (departure.body and dump.failure):
+        if dump.stage >= dumps.Stage.DONE and (departure.is_reversible or not dump.failure):
             return dump.failure
         fate = dump.fate
         logger.warning("move %s: CRIU has failed, the process %s", departure.move, fate.value)
-        if departure.body:
-            # The ghost has been told: the process goes on at the target in any case.
-            if fate not in {Fate.GONE, Fate.GHOST}:
-                self._kernel.kill(departure.pid)
-            return 0
-        return {Fate.GONE: errno.ESRCH, Fate.GHOST: 0, Fate.RUNS: errno.ECANCELED}[fate]
+        if departure.is_reversible:
+            return {Fate.GONE: errno.ESRCH, Fate.GHOST: 0, Fate.RUNS: errno.ECANCELED}[fate]
+        # The ghosts have been told: the processes go on at the target in any case.
+        for member in departure.members:
+            if self._criu.find_fate(member.pid, member.start_time) is Fate.RUNS:
+                self._kernel.kill(member.pid)
+        return 0
 
     # -- notices to other nodes ------------------------------------------------------------------
 
-    async def _notify_relatives(self, departure: Departure, node: int) -> None:
+    async def _notify_relatives(self, member: Leaver, node: int) -> None:
         """Tell remnants and children the next node of the process."""
-        for other, key in departure.plan.owners:
+        for other, key in member.plan.owners:
             with contextlib.suppress(NodeLost):
-                await self._notify_ghost(departure, other, key, node)
-        await self._family.report_moved(departure.pid, departure.children, node)
+                await self._notify_ghost(member, other, key, node)
+        await self._family.report_moved(member.pid, member.children, node)
 
-    async def _notify_ghost(self, departure: Departure, node: int, key: str, target: int) -> bool:
+    async def _notify_ghost(self, member: Leaver, node: int, key: str, target: int) -> bool:
         """Tell a ghost which node will use its descriptors; return whether the ghost exists."""
         owner = self._bodies.get(key)
-        left = await self._files.list_left(departure.pid, owner) if owner else []
+        left = await self._files.list_left(member.pid, owner) if owner else []
         return await self._rpc.ask(node, BodyMoves(key, target, left))

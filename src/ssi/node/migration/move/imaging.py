@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import functools
 import logging
 import os
 import shutil
 import socket
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from ssi.node.base import processes
@@ -77,9 +78,14 @@ class Criu:
     reap = staticmethod(processes.reap)
     end_takers = staticmethod(locks.end_takers)
 
-    def start_dump(self, move: str, pid: int, directory: Path, mode: TransferMode) -> Watched:
-        """Start `criu dump`, which is to be reaped."""
-        return Watched(criu.dump(move, pid, directory, mode))
+    def start_dump(
+        self, move: str, pids: Sequence[int], directory: Path, mode: TransferMode
+    ) -> Watched:
+        """Start `criu dump`, which is to be reaped; raises CannotMove."""
+        if len(pids) > 1:
+            # The preloaded code hides all children, and the plugin holds one process.
+            raise criu.CannotMove("processes move one at a time", number=errno.EOPNOTSUPP)
+        return Watched(criu.dump(move, pids[0], directory, mode))
 
     # -- the images --------------------------------------------------------------------------------
 

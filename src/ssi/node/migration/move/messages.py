@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated
 
 from ssi.common.nodes import NodeNumber
@@ -25,13 +26,19 @@ class Move(Inquiry, kind="move"):
     once: str
     whole: bool
     """The process waits on the target for all its memory, however large."""
+    descendants: Sequence[Pid] = ()
+    """The processes that move along or not at all, each after its parent."""
+
+    @property
+    def pids(self) -> list[int]:
+        return [self.pid, *self.descendants]
 
 
 # -- to the target -------------------------------------------------------------------------------
 
 
 class Arrive(Request[None], kind="arrive"):
-    """Restore and hold the process. The target sends Expected, and then the source a Spec."""
+    """Restore and hold the processes. The target sends Expected, the source a Spec for each."""
 
     move: Annotated[str, range(1, 33)]
     pid: Pid
@@ -41,6 +48,7 @@ class Arrive(Request[None], kind="arrive"):
     """The pages that belong to no file."""
     instructions: tuple[str, ...] = ()
     """Flags of the source's CPU."""
+    descendants: Sequence[Pid] = ()
 
 
 class Expected(Record):

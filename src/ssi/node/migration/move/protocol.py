@@ -3,11 +3,13 @@
 
 One moment decides: the process is restored and held on the target, and the source saves RELEASE.
 Before that moment a failure leaves the process on the source, unless its parent has seen it end.
+The processes of a move take each step together, so that moment decides for all of them.
 """
 
 from __future__ import annotations
 
 import enum
+from collections.abc import Collection
 
 from ssi.common.wire import Record
 
@@ -110,6 +112,13 @@ class Outcome(enum.Enum):
     """The source knows of no such move that has succeeded."""
     NOBODY = enum.auto()
     """The source, or the ghost, is dead."""
+
+
+def combine(outcomes: Collection[Outcome]) -> Outcome:
+    """Return what the ghosts of a move's processes say together: one refusal counts for all."""
+    if Outcome.NO in outcomes:
+        return Outcome.NO
+    return Outcome.YES if Outcome.YES in outcomes else Outcome.NOBODY
 
 
 def step_target(present: TargetStep, outcome: Outcome) -> TargetStep:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import collections
 import functools
+import signal
 from collections.abc import Awaitable, Callable
 
 from ssi.common.errors import NodeLost
@@ -12,9 +13,9 @@ from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.migration.move import messages
-from ssi.node.migration.move.arrival import Arrival
-from ssi.node.migration.move.protocol import Outcome, TargetStep, step_target
-from ssi.node.process.messages import FindBody
+from ssi.node.migration.move.arrival import Arrival, Newcomer
+from ssi.node.migration.move.protocol import Outcome, TargetStep, combine, step_target
+from ssi.node.process.messages import BodyChanged, FindBody
 from ssi.node.process.recovery import Recovery
 
 REMEMBERED = 1000
@@ -52,14 +53,16 @@ class Reception:
             TargetStep.RESTORE: self._try_restore,
             TargetStep.AWAIT: Arrival.wait_verdict,
             TargetStep.AWAIT_AGAIN: Arrival.wait_verdict,
-            TargetStep.CLAIM: functools.partial(self._ask_ghost, dead=arrival.source),
-            TargetStep.CHECK: functools.partial(self._ask_ghost, dead=0),
+            TargetStep.CLAIM: functools.partial(self._ask_ghosts, dead=arrival.source),
+            TargetStep.CHECK: functools.partial(self._ask_ghosts, dead=0),
         }
         try:
             await self._recovery.wait()
             self._tasks.spawn(self._ask_source(arrival))
             while action := actions.get(arrival.step):
                 arrival.enter(step_target(arrival.step, await action(arrival)))
+            if arrival.descendants and not arrival.continues and not arrival.failure:
+                await self._report_killed(arrival)
             await self._end(arrival)
             if arrival.given_up and not arrival.continues:
                 self.lost.append(arrival.move)
@@ -84,9 +87,17 @@ class Reception:
         else:
             arrival.on_verdict(Outcome.YES if has_left else Outcome.UNKNOWN)
 
-    async def _ask_ghost(self, arrival: Arrival, dead: int) -> Outcome:
-        spec = arrival.spec
-        if not arrival.body or spec.home == arrival.source:
+    async def _report_killed(self, arrival: Arrival) -> None:
+        """End the ghosts that name this node although another does not; the others ignore this."""
+        for body in arrival.bodies:
+            await self._rpc.tell(body.now.home, BodyChanged(body.now.id, signal.SIGKILL, False))
+
+    async def _ask_ghosts(self, arrival: Arrival, dead: int) -> Outcome:
+        return combine([await self._ask_ghost(arrival, one, dead) for one in arrival.members])
+
+    async def _ask_ghost(self, arrival: Arrival, member: Newcomer, dead: int) -> Outcome:
+        spec = member.spec
+        if not member.body or spec.home == arrival.source:
             return Outcome.NOBODY
         try:
             node = await self._rpc.ask(spec.home, FindBody(spec.ghost, dead))

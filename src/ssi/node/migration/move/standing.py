@@ -100,8 +100,8 @@ class Standing:
                 _duplicate(stood, spec.files, ghost, stander)
             arrival.give_up()
             if ghost.now.kind != Kind.GHOST:
-                arrival.body = self._bodies.expect_in_place(
-                    arrival.make_body(self._bodies), ghost.now.pid
+                arrival.first.body = self._bodies.expect_in_place(
+                    arrival.first.make_body(self._bodies), ghost.now.pid
                 )
             if was_stopped and not self._criu.was_stopped(arrival.pid, arrival.directory):
                 self._ghosts.resume([ghost.now.pid])
@@ -147,9 +147,9 @@ class Standing:
         ghost = stood.ghost
         if ghost:
             self._ghosts.take_back(ghost)
-        if arrival.body:
-            self._bodies.apply(arrival.body, on_drop)
-            arrival.body = None
+        if arrival.first.body:
+            self._bodies.apply(arrival.first.body, on_drop)
+            arrival.first.body = None
         if ghost is None:
             assert stood.stand_in
             listener = self._bodies.give_back(stood.stand_in)
@@ -174,8 +174,8 @@ class Standing:
         if stand_in is None:
             raise criu.CannotMove(f"others of its session are on node{self._locator.node}")
         client = stand_ins.client_of(pid)
-        arrival.body = body = self._bodies.expect_for_stand_in(
-            arrival.make_body(self._bodies), stand_in
+        arrival.first.body = body = self._bodies.expect_for_stand_in(
+            arrival.first.make_body(self._bodies), stand_in
         )
         arrival.give_up()
         arrival.stood = Stood(stand_in=stand_in)

@@ -12,8 +12,8 @@ from ssi.node.process.lifecycle.table import Cell
 
 def check(*, booting, home=0, is_leaving=False):
     rpc = SimpleNamespace(is_coming=lambda node: node == booting, is_leaving=is_leaving)
-    departure = SimpleNamespace(pid=40000, body=Cell(SimpleNamespace(home=home)))
-    Handover.check_home(SimpleNamespace(_rpc=rpc), departure)
+    member = SimpleNamespace(pid=40000, body=Cell(SimpleNamespace(home=home)))
+    Handover.check_home(SimpleNamespace(_rpc=rpc), member)
 
 
 def test_a_process_stays_until_its_booting_home_has_found_it():

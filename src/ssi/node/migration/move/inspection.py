@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The source's looks at the processes of a departure, before and after CRIU freezes them."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import functools
+
+from ssi.node.base.waiting import wait_until
+from ssi.node.migration.criu.criu import CannotMove, Changed
+from ssi.node.migration.move.departure import Departure, Leaver
+from ssi.node.migration.move.equipment import Equipment
+from ssi.node.migration.move.handover import Handover
+from ssi.node.migration.obstacles.obstacles import (
+    LOOK_AGAIN_S,
+    LOOKS,
+)
+from ssi.node.process.lifecycle.body import on_freeze
+from ssi.node.process.lifecycle.transit import Transit
+from ssi.node.process.location import Locator
+
+EXECUTES_S = 0.5
+"""A child that has not begun its own program by then goes on with its parent's."""
+
+
+class Inspection:
+    """Only the look at the frozen processes is certain. The earlier look spares most the freeze."""
+
+    def __init__(self, locator: Locator, equipment: Equipment, handover: Handover) -> None:
+        self._locator = locator
+        self._kernel = locator.kernel
+        self._criu = equipment.criu
+        self._obstacles = equipment.obstacles
+        self._connections = equipment.connections
+        self._handover = handover
+
+    async def check_running(self, departure: Departure) -> None:
+        """Look for obstacles to the move; raises CannotMove, ProcessLookupError."""
+        for pid in departure.pids:
+            await self._check_lasting(pid)
+        self._handover.check_parent(departure)
+        for member in departure.members:
+            self._handover.check_home(member)
+        pid = departure.first.pid
+        if departure.goes_home and self._kernel.read_status(pid).get("NoNewPrivs") == ["1"]:
+            # The ghost becomes the process through a set-user-ID root program.
+            raise CannotMove("the process may get no new privileges, and so cannot come home")
+
+    async def _check_lasting(self, pid: int) -> None:
+        """Raise CannotMove if a process has an obstacle that does not pass."""
+        found = await self._obstacles.find(pid)
+        lasting = set(found)
+        if found:
+            await self._wait_executed(pid)
+        for _ in range(LOOKS - 1):
+            if lasting:
+                await asyncio.sleep(LOOK_AGAIN_S)
+                found = await self._obstacles.find(pid)
+                # A running process may have a new child at each look: the frozen process decides.
+                lasting &= set(found)
+        if lasting:
+            raise CannotMove("; ".join(found), number=errno.EBUSY)
+
+    async def check_frozen(self, departure: Departure) -> None:
+        """Find the facts on which the move rests, and hold the packets back; raises CannotMove.
+
+        The process ran after the first inspection. A frozen process shares nothing new, so CRIU
+        reads the final state of each object that is private now. Another object may look private
+        later, when its other users have changed it and gone.
+        """
+        if not departure.dump.is_decided:
+            for body in departure.bodies:
+                self._locator.bodies.apply(body, on_freeze)
+            self._check_relatives(departure)
+        for member in departure.members:
+            await self._check_member(departure, member)
+
+    def _check_relatives(self, departure: Departure) -> None:
+        """Raise CannotMove if the parent is arriving, or a descendant has relatives that stay."""
+        first, pids, kernel = departure.first, departure.pids, self._kernel
+        # From now on the parent's arrival waits for this move (Arrivals._wait_children).
+        if first.body and self._locator.transit_of(kernel.parent_of(first.pid)) & Transit.RESTORING:
+            raise Changed("its parent is being moved already", number=errno.EALREADY)
+        for index, pid in enumerate(pids[1:], 1):
+            if kernel.parent_of(pid) not in pids[:index] or self._locator.only_holds_pid(pid):
+                raise CannotMove(f"process {pid} is not its descendant here", number=errno.EINVAL)
+            if others := set(kernel.list_children(pid)).difference(pids):
+                reason = f"the child {min(others)} of process {pid} would stay behind"
+                raise CannotMove(reason, number=errno.EBUSY)
+
+    async def _check_member(self, departure: Departure, member: Leaver) -> None:
+        pid = member.pid
+        inspect = functools.partial(self._obstacles.find, pid, tracer=departure.dump.criu.pid)
+        if await inspect():
+            await self._wait_executed(pid)
+            if found := await inspect():
+                raise Changed("; ".join(found), number=errno.EBUSY)
+        member.shared = await asyncio.to_thread(self._criu.find_shared, pid)
+        # Nothing would release the packets of a move that has ended during the inspection.
+        if departure.dump.is_decided:
+            raise CannotMove("the move has ended")
+        try:
+            self._connections.hold(departure.move, pid)
+        except OSError as error:
+            raise Changed(f"its connections: {error}", number=errno.EAGAIN) from error
+
+    async def _wait_executed(self, parent: int) -> None:
+        """Wait until children have begun their programs: before that they share all descriptors."""
+        forks = [pid for pid in self._kernel.list_children(parent) if self._kernel.is_fork(pid)]
+        await wait_until(lambda: not any(map(self._kernel.is_fork, forks)), timeout_s=EXECUTES_S)
