@@ -315,6 +315,7 @@ class Bodies(Driver[Body]):
         if body and once not in self._delivered:
             self._delivered.append(once)
             for pid in self._list_targets(body, from_terminal=got.code == SI_KERNEL):
+                # The process has ended, its PID is a thread's, or its queue of signals is full.
                 with contextlib.suppress(OSError):
                     self._kernel.deliver(pid, got.number, got.pid, got.uid, got.value)
         return once in self._delivered

@@ -46,7 +46,7 @@ def find_usual(visitors: Iterable[int], tracer: int = 0) -> Usual:
     own = {name: {_read_namespace("self", name)} for name in NAMESPACES}
     mounts = {USERLAND.stat().st_ino}
     for pid in visitors:
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             mounts.add(_read_namespace(pid, "mnt"))
     return Usual({**own, "mnt": mounts}, tracer=tracer)
 

@@ -206,6 +206,7 @@ def is_same(pid: int, fd: int, other: int, theirs: int) -> bool:
 
 def compare(pid: int, other: int, kind: int, first: int = 0, second: int | bytes = 0) -> int:
     """Return the result of kcmp(2): 0 if both share the resource, -1 if the call fails."""
+    # kcmp has many errors for a process or descriptor that is gone.
     with contextlib.suppress(OSError):
         return syscall(_SYS_KCMP, pid, other, kind, first, second)
     return -1
@@ -262,10 +263,11 @@ def find_sharers(pid: int, fds: Collection[int]) -> dict[int, list[tuple[int, in
 def list_open(pid: int) -> list[tuple[int, str]]:
     """Return the descriptors of a process, each with its file's name in /proc."""
     found: list[tuple[int, str]] = []
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
         for _ in range(_ROUNDS):
             names, found = os.listdir(f"/proc/{pid}/fd"), []
             for name in names:
+                # The descriptor is closed, or its file system gives no name.
                 with contextlib.suppress(OSError):
                     found.append((int(name), os.readlink(f"/proc/{pid}/fd/{name}")))
             # A descriptor that has vanished may have got another number, as by dup2 and close.

@@ -411,5 +411,6 @@ class Device:
 
     def _notify(self, kernel_handle: int) -> None:
         """Announce events to the kernel, which then polls for them."""
+        # ENODEV, EBADF or ENOENT: the channel or the polled file is closed.
         with contextlib.suppress(OSError):
             os.write(self._fd, fuse.pack_notice(fuse.NOTIFY_POLL, _HANDLE.pack(kernel_handle)))

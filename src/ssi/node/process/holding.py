@@ -48,7 +48,7 @@ async def holding(pids: Collection[int]) -> AsyncIterator[None]:
 
 def _hold(pids: Collection[int], stopped: dict[int, int]) -> None:
     for pid in pids:
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(ProcessLookupError, PermissionError, ChildProcessError):
             _trace(_PTRACE_SEIZE, pid)
             _trace(_PTRACE_INTERRUPT, pid)
             stopped[pid] = _wait_stop(pid)
@@ -78,7 +78,7 @@ def find_stop(pid: int) -> int:
     The process is traced for a moment, and stays stopped. Not for an event loop's thread: this
     function waits, and only the tracing thread may wait.
     """
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(ProcessLookupError, PermissionError, ChildProcessError):
         _trace(_PTRACE_SEIZE, pid)
         found, status = os.waitpid(pid, _WALL | os.WNOHANG)
         if not found:

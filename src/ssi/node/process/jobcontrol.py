@@ -78,7 +78,7 @@ def list_children(parent: int) -> list[int]:
     """Return the children here of a process of this node, of all its threads."""
     found: list[int] = []
     for path in Path(f"/proc/{parent}/task").glob("*/children"):
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             found += map(int, read_text(path).split())
     return found
 
@@ -86,7 +86,7 @@ def list_children(parent: int) -> list[int]:
 def _is_orphaned(group: int) -> bool:
     """Return whether no member's parent is in another group of the session, to continue it."""
     for pid in list_group(group):
-        with contextlib.suppress(OSError, ValueError, IndexError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, ValueError, IndexError):
             fields = read_stat(pid)
             parent, session = int(fields[1]), int(fields[3])
             if os.getsid(parent) == session and os.getpgid(parent) != group:

@@ -85,7 +85,7 @@ def list_chosen(choice: Choice) -> list[int]:
     """Return the chosen processes of this node, including ghosts."""
     found = []
     for pid in list_pids():
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             mark = read_inherited(pid) if choice.sessions else read_mark(pid)
             marked = mark and mark.lineage == choice.lineage and mark.node not in choice.spared
             if (marked or (choice.leader and _is_led(pid, choice.leader))) and _lives(pid):

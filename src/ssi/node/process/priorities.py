@@ -87,6 +87,6 @@ class Priorities:
 
     def _list(self, request: AttemptOnAll) -> Iterator[int]:
         for pid in set(list_people()) - self._locator.hidden:
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 if request.who == (group_of(pid) if request.is_group else read_caller(pid).uids[0]):
                     yield from map(int, os.listdir(f"/proc/{pid}/task"))

@@ -145,6 +145,7 @@ class RemoteFiles(Owner):
 
     async def cancel(self, wanted: Wanted) -> None:
         """Interrupt a pending request."""
+        # EIO, which has no class: no ghost is left.
         with contextlib.suppress(OSError):
             owner = self._porter.owner(self._bodies.of(wanted.handle)[0].now.home)
             self._porter.cancel_there(owner, Kind.FILE, wanted.number | AGAIN)

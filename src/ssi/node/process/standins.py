@@ -98,7 +98,7 @@ class StandIns(Driver[StandIn]):
         """Return the node whose /dev a process here has; raises OSError."""
         space = self._kernel.mounts_of(pid)
         for one in self.cells:
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
                 if one.now.is_for_visitors and self._kernel.mounts_of(one.now.found_by) == space:
                     return one.now.devices
         return self._rpc.node

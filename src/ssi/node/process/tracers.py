@@ -49,6 +49,7 @@ class Tracers:
 
     async def _say(self, call: HeldCall, text: str) -> None:
         """Have a process of the caller's user write to its standard error, which may block."""
+        # No failure of this hint may change the result of the call.
         with contextlib.suppress(OSError, SsiError):
             caller = read_caller(call.thread)
             program = Program([f"{BIN}/echo", text], {}, uid=caller.uids[0], gid=caller.gids[0])

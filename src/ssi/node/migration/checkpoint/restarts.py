@@ -164,7 +164,7 @@ class Restarts:
             yield
 
     async def _answer_occupant(self, request: FindOccupant) -> Reply:
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             if read_zombie(request.pid) is None:
                 return Reply(text=read_record(f"/proc/{request.pid}/comm").rstrip("\n"))
         return NOBODY

@@ -114,7 +114,7 @@ def spent(*pids: int) -> float:
     """Return how much of the CPU processes have used, in seconds."""
     total = 0.0
     for pid in pids:
-        with contextlib.suppress(OSError, IndexError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, IndexError):
             total += count_ran_s(read_stat(pid))
     return total
 

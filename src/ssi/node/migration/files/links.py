@@ -22,6 +22,7 @@ def find_link(pid: int, path: str, inode: int) -> str:
     """
     path = path.removesuffix(DELETED)
     directory = Path(path).parent
+    # A directory that cannot be read, for any reason, gives no name.
     with contextlib.suppress(OSError), os.scandir(f"/proc/{pid}/root{directory}") as entries:
         for entry in entries:
             if entry.inode() == inode:

@@ -99,6 +99,7 @@ def find_waiting() -> list[tuple[int, int, int]]:
     """
     found = []
     for directory in Path("/proc").glob("[0-9]*/task/[0-9]*"):
+        # The thread has ended, or its descriptor is another file's by now.
         with contextlib.suppress(OSError, ValueError, IndexError):
             number, *words = read_text(directory / "syscall").split()
             waits = _waits(int(number), int(words[1], 16))
@@ -113,7 +114,7 @@ def list_takers(move: str) -> list[int]:
     wanted = f"{VARIABLE}={move}".encode()
     found = []
     for pid in list_pids():
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             is_criu = read_text(f"/proc/{pid}/comm") == "criu\n"
             if is_criu and wanted in read_bytes(f"/proc/{pid}/environ").split(b"\0"):
                 found.append(pid)

@@ -95,14 +95,14 @@ def add_following(directory: Path, pid: int) -> None:
 
 def count_pages(pid: int) -> int:
     """Return the number of resident pages of a process, 0 if the process is gone."""
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         return int(read_record(f"/proc/{pid}/statm").split()[1])
     return 0
 
 
 def _misses(pid: int) -> bool:
     """Return whether pages of a process may be missing."""
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
         return next(find_flagged(pid, _MISSES), None) is not None
     return False
 

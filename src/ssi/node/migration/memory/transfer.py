@@ -98,6 +98,6 @@ async def alone(
                 thread, work, connection, directory
             )
         except asyncio.CancelledError:
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(OSError):  # ENOTCONN, or EBADF after a close
                 connection.shutdown(socket.SHUT_RDWR)
             raise

@@ -307,7 +307,7 @@ class Departures:
             dump.decide(STAYS)
             if dump.mode == TransferMode.LATER or not is_dumped:
                 # CRIU may be waiting for the receiver of the pages, and so may the page server.
-                with contextlib.suppress(OSError):
+                with contextlib.suppress(OSError):  # ENOTCONN, or EBADF after a close
                     connection.shutdown(socket.SHUT_RDWR)
             await dump.criu.wait_end()
 

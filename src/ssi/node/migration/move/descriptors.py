@@ -186,6 +186,7 @@ class Files:
         found = set()
         others = set(list_people()) - self._locator.hidden - {pid}
         for other, fd, shown in await asyncio.to_thread(_list_remote, others):
+            # The descriptor is closed, of another device (ENXIO), or has no ghost (EIO).
             with contextlib.suppress(OSError):
                 handle = shown or await self._device.find_handle(other, fd)
                 if kind_of(handle) == Kind.FILE:
@@ -197,6 +198,7 @@ class Files:
 def refuse_descriptors(pid: int, halves: Collection[int]) -> None:
     """Make the sending of a descriptor fail for these sockets of a ghost or remnant."""
     for fd in halves:
+        # The ghost has ended or closed the socket, or the kernel lacks SO_PASSRIGHTS.
         with contextlib.suppress(OSError), duplicated_socket(pid, fd) as far:
             pass_descriptors(far.fileno(), passes=False)
 

@@ -318,7 +318,7 @@ def _find_pause(pid: int) -> Iterator[str]:
 def _find_traced(pid: int) -> Iterator[int]:
     wanted = f"\nTracerPid:\t{pid}\n"
     for other in list_pids():
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             if wanted in read_record(f"/proc/{other}/status"):
                 yield other
 

@@ -125,6 +125,7 @@ def _describe(path: str) -> str:
 
 def _key_of(pid: int, fd: int) -> bytes:
     """Return device and inode as in /proc/PID/maps; nothing if the descriptor has been closed."""
+    # The number may be another file's by now, whose stat can fail in any way.
     with contextlib.suppress(OSError):
         status = Path(f"/proc/{pid}/fd/{fd}").stat()
         device = f"{os.major(status.st_dev):02x}:{os.minor(status.st_dev):02x}"

@@ -28,7 +28,7 @@ async def find_obstacles(pid: int) -> list[str]:
 
 def _list_states(pid: int) -> dict[int, str]:
     """Return the states of all threads, as /proc has them; of none if the process is gone."""
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         return {thread: state_of(thread) for thread in map(int, os.listdir(f"/proc/{pid}/task"))}
     return {}
 
@@ -42,7 +42,9 @@ def has_lost_first(pid: int) -> bool:
 def _waits_in_vfork(pid: int) -> bool:
     for thread, state in _list_states(pid).items():
         if state == "D":
-            with contextlib.suppress(OSError, ValueError):
+            with contextlib.suppress(
+                FileNotFoundError, ProcessLookupError, PermissionError, ValueError
+            ):
                 call = read_record(f"/proc/{pid}/task/{thread}/syscall").split()[0]
                 if call != "running" and int(call) in VFORKS:
                     return True
