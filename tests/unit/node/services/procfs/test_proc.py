@@ -294,7 +294,7 @@ class Told(Call):
 
 
 def own_with(*, hidden: set[int], terminals: dict[int, int]) -> OwnProcesses:
-    places = SimpleNamespace(hidden=hidden, arriving=set(), terminals=terminals)
+    places = SimpleNamespace(hidden=hidden, restoring=set(), terminals=terminals)
     return OwnProcesses(cast("Any", places))
 
 
@@ -353,7 +353,7 @@ def test_a_silent_node_leaves_a_slow_reader_most_of_its_time(monkeypatch, op) ->
 
     async def read() -> None:
         cluster = Mock(node=1, state=Mock(view=Mock(alive=frozenset({1, 2, 3}))))
-        locator = Mock(arriving=(), hidden=[ROW.pid], is_ghost=lambda _: False)
+        locator = Mock(restoring=(), hidden=[ROW.pid], is_ghost=lambda _: False)
         tree = ProcTree(cluster, Mock(collect=collect), locator, Mock(), Mock(notify=AsyncMock()))
 
         async def look(op, thread):

@@ -28,7 +28,7 @@ def test_a_scan_that_outlasts_the_timeout_keeps_its_work(monkeypatch, caplog, ch
     monkeypatch.setattr(own, "RANGE", 0)
     monkeypatch.setattr(own, "list_pids", lambda: [child.pid for child in children])
     monkeypatch.setattr(own, "_read_some", read_slowly)
-    asked, call = own.OwnProcesses(Mock(hidden=(), arriving=(), terminals={})), AsyncMock()
+    asked, call = own.OwnProcesses(Mock(hidden=(), restoring=(), terminals={})), AsyncMock()
     report = asyncio.run(asked.answer(ListRows("", 0, 0), call))
     asked._rest()
     assert report.rows[-1].memory.cmdline == b"words"
