@@ -57,7 +57,7 @@ class ProcessSpace:
         self.rpc, self.locator, self.foreign = table.rpc, table.locator, table.foreign
         self.ghosts, self.bodies = table.ghosts, table.bodies
         files = RemoteFiles(self.rpc, self.bodies, self.locator.stand_ins, device)
-        table.recovery.on_restart.append(lambda: device.start(launcher, files.reopen))
+        table.recovery.chores.append(lambda: device.start(launcher, files.reopen))
         self.listener = Listener(self.foreign.judge, self.porter)
         Attributes(self.foreign, ics)
         Priorities(self.foreign, self.rpc, self.locator, ics)

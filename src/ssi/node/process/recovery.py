@@ -20,13 +20,16 @@ class Recovery:
     def __init__(self, ics: Ics) -> None:
         self._ics = ics
         self._over = asyncio.Event()
-        self.on_restart: list[Callable[[], Awaitable[None] | None]] = []
-        """Plain callbacks bring records up to date. Then all coroutines run side by side."""
+        self.on_restart: list[Callable[[], None]] = []
+        """Callbacks that bring records up to date."""
+        self.chores: list[Callable[[], Awaitable[None]]] = []
+        """Work that follows, all side by side."""
 
     async def announce(self) -> None:
         """Tell all parts that the launcher and the stand-ins have reported their children."""
-        results = [callback() for callback in self.on_restart]
-        await asyncio.gather(*(work for work in results if work is not None))
+        for callback in self.on_restart:
+            callback()
+        await asyncio.gather(*(chore() for chore in self.chores))
         self._over.set()
 
     async def wait(self) -> None:

@@ -51,7 +51,7 @@ class ProcessTable:
         self.foreign = Foreign(cluster, rpc, launcher, self.locator, ics)
         self.family = Family(rpc, self.locator, ics)
         self._held = Held(self.family, launcher, ics, recovery)
-        recovery.on_restart.append(porter.wait_ready)  # a process that leaves gets a ghost
+        recovery.chores.append(porter.wait_ready)  # a process that leaves gets a ghost
 
     async def recover(self) -> None:
         """Return when the previous ssid's records match the processes."""

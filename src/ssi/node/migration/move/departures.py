@@ -77,7 +77,7 @@ class Departures:
         self._pass_on = table.foreign.pass_on(self._answer_move)
         self._tasks = Tasks()
         self._load()
-        table.recovery.on_restart.append(self._on_restart)
+        table.recovery.chores.append(self._thaw_unrecorded)
         table.recovery.serve(
             ChildLeft.answered_by(self._answer_child_left),
             messages.AwaitVerdict.answered_by(self._answer_depart_end),
@@ -325,8 +325,8 @@ class Departures:
             else:
                 self._tasks.spawn(self._remove(directory))
 
-    async def _on_restart(self) -> None:
-        """Free the bodies whose moves were not on record yet, once their states are up to date."""
+    async def _thaw_unrecorded(self) -> None:
+        """Free the bodies whose moves were not on record yet."""
         moving = [body for departure in self._all.values() for body in departure.bodies]
         for body in self._bodies.cells:
             if body not in moving:
