@@ -76,11 +76,11 @@ def test_it_hears_of_children_that_stayed(trio: Cluster, parent: Parent) -> None
 
 
 def test_one_that_moved_while_stopped_hears_of_its_child(trio: Cluster, parent: Parent) -> None:
-    """The remnant of a stopped process is stopped too."""
+    """The remnant of a stopped process is stopped too, and so is the ghost above a placeholder."""
     move(trio, parent.pid, 2)
     child = parent.fork()
     trio.run(1, "kill", "-STOP", parent.pid)
-    move(trio, parent.pid, 3)
+    move(trio, parent.pid, 1, 3, 1)
     trio.run(1, "kill", "-CONT", parent.pid)
     trio.run(1, "kill", child)
     assert parent.wait(child) == signal.SIGTERM

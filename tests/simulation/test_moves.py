@@ -150,3 +150,19 @@ def test_a_parent_comes_to_the_node_that_its_child_is_leaving():
         await move(story, PID, 2)
 
     run(play)
+
+
+@pytest.mark.parametrize("way", [[3], [1, 3, 1]], ids=["a remnant", "a former placeholder"])
+def test_a_parent_that_moves_while_stopped_keeps_its_child(way):
+    async def play(story, _):
+        await move(story, PID, 2)
+        child = story.fork(PID)
+        story.stop()
+        for node in way:
+            await move(story, PID, node)
+        story.resume()
+        story.exit(child)
+        await story.settle()
+        assert story.world.exits[child] == [EXITED]
+
+    run(play)

@@ -22,10 +22,12 @@ from ssi.node.base.caller import Pid, Uid
 from ssi.node.base.pids import origin_of
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.base.tasks import Tasks
+from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import messages
+from ssi.node.process.ghosts import STOPS_S
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.ghost import Ghost, Kind
 from ssi.node.process.lifecycle.table import Cell
@@ -175,8 +177,7 @@ class Family:
                 raise FileExistsError(
                     errno.EEXIST, f"others of its session are on node{self.locator.node}"
                 )
-            # An earlier arrival may be below the parent's stand-in, which reaps a zombie.
-            is_reaped = parent in self.locator.stand_ins and self._kernel.is_ending(child.pid)
+            is_reaped = await self._let_reap(parent, child.pid)
             if self._kernel.parent_of(child.pid) == parent and not is_reaped:
                 here.append(child)
                 continue
@@ -202,6 +203,23 @@ class Family:
         )
         write_bytes(directory / "relatives", "".join(lines).encode())
         return away
+
+    async def _let_reap(self, parent: int, pid: int) -> bool:
+        """Return whether a child's PID has at most a zombie that the parent will not get.
+
+        A stand-in reaps each zombie. A ghost reaps former placeholders, unless it is stopped.
+        """
+        if not self._kernel.is_ending(pid):
+            return False
+        ghost = self._ghosts.find(parent)
+        if ghost is None or pid not in ghost.now.dropped:
+            return parent in self.locator.stand_ins
+        if self._kernel.is_stopped(parent):
+            self._kernel.wake(parent)
+            await self._kernel.wait_freed(pid)
+            await self._ghosts.stop_again(ghost)
+            await wait_until(lambda: self._kernel.is_stopped(parent), timeout_s=STOPS_S)
+        return True
 
     def restore_stops(self, parent: int, children: Sequence[Child]) -> None:
         """Have a restored parent collect each stop and continuation of its children once."""

@@ -13,6 +13,7 @@ import errno
 import itertools
 import os
 import secrets
+import signal
 from collections.abc import Callable, Iterable
 
 from ssi.common.errors import ProtocolError, SsiError
@@ -45,6 +46,8 @@ from ssi.node.userland import local
 from ssi.node.userland.local import Output
 
 STOPS_S = 5.0
+STOPPED = signal.SIGSTOP << 8 | 0x7F
+"""A wait status."""
 STATUSES = range(CONTINUED + 1)
 
 
@@ -230,6 +233,11 @@ class Ghosts(Driver[Ghost]):
         for pid in pids:
             if (ghost := self.find(pid)) and self._kernel.is_stopped(pid):
                 self.apply(ghost, life.on_resume)
+
+    async def stop_again(self, ghost: Cell[Ghost]) -> None:
+        """Stop a ghost that had to run although its body is stopped."""
+        self.apply(ghost, life.on_status, STOPPED)
+        await self.follow_change(ghost)
 
     async def send_home(self, ghost: Cell[Ghost], move: str) -> None:
         """Order the ghost to become its body, which `move` brings; raises OSError, SsiError."""

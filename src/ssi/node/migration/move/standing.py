@@ -31,8 +31,6 @@ from ssi.node.userland.launcher import STAYS
 
 CHILD_SIGNAL = 1 << (signal.SIGCHLD - 1)
 BACK_S = 3.0
-STOPPED = signal.SIGSTOP << 8 | 0x7F
-"""A wait status."""
 
 
 class Standing:
@@ -125,8 +123,7 @@ class Standing:
         """Wait until the process is a ghost again; stop the ghost if `stopped`."""
         await self._ghosts.wait_for(lambda: ghost.now.is_settled)
         if stopped:
-            self._ghosts.apply(ghost, life.on_status, STOPPED)
-            await self._ghosts.follow_change(ghost)
+            await self._ghosts.stop_again(ghost)
 
     async def on_question(self, arrival: Arrival, question: Question, number: int) -> Answer:
         """Answer a ghost or stand-in that is to become the process, or has failed to."""
