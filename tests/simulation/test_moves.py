@@ -166,3 +166,15 @@ def test_a_parent_that_moves_while_stopped_keeps_its_child(way):
         assert story.world.exits[child] == [EXITED]
 
     run(play)
+
+
+def test_a_parent_that_ends_while_its_child_leaves_needs_no_placeholder():
+    async def play(story, nodes):
+        child = story.fork(PID)
+        await move(story, PID, 2)
+        await move(story, child, 2)
+        nodes[2].faults["departure-sent"] = lambda _: story.exit(PID)
+        await move(story, child, 3)
+        assert child not in nodes[2].processes
+
+    run(play)

@@ -163,6 +163,9 @@ class Ghosts(Driver[Ghost]):
             self.apply(
                 ghost, life.on_connect, ghost.now.start_time or self._kernel.start_of(ghost.now.pid)
             )
+            # A parent that has ended during its child's move has sent the placeholder no notice.
+            if ghost.now.kind is life.Kind.PLACEHOLDER and self._kernel.parent_of(request.pid) == 1:
+                self.on_orphan(ghost)
             # The caller's end ends this task. Until then, a stopped ghost may have to be woken.
             while True:
                 self._take_report(ghost, await request.inbox.receive_report(), request.uid)
