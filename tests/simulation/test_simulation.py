@@ -17,6 +17,8 @@ import pytest
 from simulation.kernel import PID
 from simulation.story import Story
 from simulation.world import NODES, simulate
+from ssi.node.migration.move.arrivals import Arrivals
+from ssi.node.migration.move.inspection import Inspection
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.groups import Groups
@@ -72,7 +74,7 @@ async def parent_and_child(world):
     await story.begin(by_onnode=world.random.random() < 0.5)
     await asyncio.sleep(1)
     story.fork(PID)
-    await play(story, ["move"] * 4, (*BY_PEOPLE, "kill_ssid", "cut"))
+    await play(story, ["move"] * 4, BY_PEOPLE + FAULTS)
     await story.finish(parent_first=world.random.random() < 0.3)
 
 
@@ -128,7 +130,14 @@ def signal_the_frozen_copy(monkeypatch):
     monkeypatch.setattr(Foreign, "_await_move", lambda *_: asyncio.sleep(0))
 
 
+def cross_parent_and_child(monkeypatch):
+    """A parent arrives on the node that its child is leaving."""
+    monkeypatch.setattr(Arrivals, "_wait_children", lambda *_: asyncio.sleep(0))
+    monkeypatch.setattr(Inspection, "_check_relatives", lambda *_: None)
+
+
 FORMER_FAULTS = {
+    cross_parent_and_child: (parent_and_child, "the parent has"),
     ask_only_once: (one_process, "the process is not found|a signal is lost|survived"),
     answer_too_early: (one_process, "the parent has|a signal is lost|a record is left|hangs"),
     wake_no_ghost: (one_process, "the parent has not heard"),
