@@ -92,6 +92,15 @@ def test_a_node_dies(way, point, who, outcome):
     run(play)
 
 
+def test_a_move_home_succeeds_for_its_caller_although_the_homes_ssid_dies():
+    async def play(story, nodes):
+        await move(story, PID, 2)
+        set_fault(nodes[1], "arrival-ready")
+        assert not await story.move(PID, nodes[1], 2)
+
+    run(play)
+
+
 FAILURES = ["arrival-called criu", "arrival-restoring", "arrival-ready criu", "arrival-ended criu"]
 
 

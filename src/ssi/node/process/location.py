@@ -91,11 +91,15 @@ class Locator:
         """Enter the processes that `move` is to take away, until `end_transit`."""
         self._entered[move] = dict.fromkeys(pids, Transit.LEAVING)
 
-    def begin_arrival(self, move: object, pids: Iterable[int]) -> None:
-        """Enter the processes that `move` restores here, until `end_transit`."""
+    def begin_arrival(self, move: object, pids: Iterable[int], *, is_ready: bool = False) -> None:
+        """Enter the processes that `move` restores here, until `end_transit`.
+
+        Processes that a new ssid finds ready count as ARRIVING at home too: their `migrate` may
+        have returned, so the next move must wait instead of being refused.
+        """
+        at_home = Transit.ARRIVING if is_ready else Transit.RETURNING
         self._entered[move] = {
-            pid: Transit.RETURNING if origin_of(pid) == self.node else Transit.ARRIVING
-            for pid in pids
+            pid: at_home if origin_of(pid) == self.node else Transit.ARRIVING for pid in pids
         }
 
     def end_transit(self, move: object) -> None:

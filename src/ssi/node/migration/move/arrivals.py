@@ -89,7 +89,7 @@ class Arrivals:
             for member in arrival.members:
                 body = self._bodies.get(member.spec.ghost)
                 member.body = body if body and body.now.is_new else None
-            self._locator.begin_arrival(arrival, arrival.pids)
+            self._locator.begin_arrival(arrival, arrival.pids, is_ready=True)
             self._add(arrival)
 
     async def end_unrecorded(self) -> None:

@@ -318,6 +318,7 @@ class Departures:
         await self._tasks.wait()
 
     def _load(self) -> None:
+        self._criu.departures.mkdir(mode=0o700, exist_ok=True)
         for directory in sorted(self._criu.departures.glob("*")):
             if departure := Departure.find(directory, self._bodies, self._dumps):
                 self._all[departure.move] = departure
