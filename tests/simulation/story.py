@@ -131,6 +131,7 @@ class Story:
             self._request(node, send)
 
     def signal_group(self, _=0, node=None, __=0):
+        """Without a node, nothing else happens meanwhile, and each member must get the signal."""
         mark, request = self._make_signal(inquiries.SignalGroup, PID, signal.SIGRTMIN)
         running = [one for pid in self.parents for one in self.world.list_running(pid)]
         members = [one.pid for one in running if one.group == PID]

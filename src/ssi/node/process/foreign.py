@@ -276,9 +276,8 @@ class Foreign:
         return await self._confirm(request, await self.ask_where(request))
 
     def _must_wait(self, call: HeldCall, pid: int) -> bool:
-        return Transit.FROZEN in self._locator.transit_of(pid) and not is_thread_of(
-            call.thread, pid
-        )
+        is_frozen = Transit.FROZEN in self._locator.transit_of(pid)
+        return is_frozen and not is_thread_of(call.thread, pid)
 
     async def _confirm(self, request: Signal, reply: Reply) -> Verdict:
         """Correct the ESRCH of a repeated request whose first signal has ended the receivers."""
@@ -358,13 +357,8 @@ class Foreign:
         sending, session, locator = request.sending, request.session, self._locator
         # A command may have children before its ghost hears of the start.
         starting = (ghost.pid for ghost in locator.ghosts if ghost.starts)
-        await asyncio.gather(
-            *(
-                self._locate_started(pid)
-                for pid in starting
-                if self._kernel.group_of(pid) == sending.pid
-            )
-        )
+        awaited = [pid for pid in starting if self._kernel.group_of(pid) == sending.pid]
+        await asyncio.gather(*map(self._locate_started, awaited))
         members = self._kernel.list_group(sending.pid)
         skipped = [
             pid

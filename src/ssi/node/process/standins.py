@@ -155,9 +155,8 @@ class StandIns(Driver[StandIn]):
         if group in {0, session}:
             return
         has_stand_in = any(one.stands_for == group for one in self)
-        if has_stand_in or session not in map(
-            self._kernel.session_of, self._kernel.list_group(group)
-        ):
+        kernel = self._kernel
+        if has_stand_in or session not in map(kernel.session_of, kernel.list_group(group)):
             await self._have(user, group, place)
 
     async def _have(self, user: User, pid: int, place: Place) -> Cell[StandIn]:
@@ -183,11 +182,9 @@ class StandIns(Driver[StandIn]):
         if one := self.get(str(pid)):
             is_bound = one.now.phase is Phase.LIVES and bool(origin_of(place.session))
             return is_bound and not place.leads and self._kernel.session_of(pid) != place.session
-        return (
-            not self._kernel.is_ending(pid)
-            if self._kernel.session_of(pid)
-            else self._kernel.is_in_use(pid)
-        )
+        if self._kernel.session_of(pid):
+            return not self._kernel.is_ending(pid)
+        return self._kernel.is_in_use(pid)
 
     async def _have_as(self, key: str, user: User, place: Place) -> Cell[StandIn]:
         await self.wait_for(lambda: not ((one := self.get(key)) and one.now.phase is Phase.ENDING))
@@ -211,7 +208,8 @@ class StandIns(Driver[StandIn]):
             )
         else:
             above = 0 if one.now.leads else self._find_above(one.now.stands_for, place)
-            self.apply(one, life.on_place, (await self._have(one, above, place)).now)
+            forker = await self._have(one, above, place)
+            self.apply(one, life.on_place, forker.now)
             # A stand-in that is no leader is in the session's own group: no call asks for that.
             group = STAYS if one.now.leads else LEADS
             program = Program([], {}, pid=one.now.pid, session=one.now.leads, group=group)
