@@ -101,6 +101,17 @@ def test_a_move_home_succeeds_for_its_caller_although_the_homes_ssid_dies():
     run(play)
 
 
+def test_a_repeated_request_that_a_remnant_passes_back_home_is_answered():
+    async def play(story, nodes):
+        await move(story, PID, 2)
+        story.fork(PID)
+        set_fault(nodes[2], "departure-done")
+        story.move(PID, nodes[1])
+        await check_outcome(story, PID, MOVES, 2, 1)
+
+    run(play)
+
+
 FAILURES = ["arrival-called criu", "arrival-restoring", "arrival-ready criu", "arrival-ended criu"]
 
 

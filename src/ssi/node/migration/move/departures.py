@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import errno
 import functools
 import logging
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 
 from ssi.common.errors import NodeLost, SsiError
@@ -74,7 +75,7 @@ class Departures:
         self._all: dict[str, Departure] = {}
         self._asked: dict[str, asyncio.Task[Reply]] = {}
         """Requested moves: a caller that repeats a request has missed the answer."""
-        self._pass_on = table.foreign.pass_on(self._answer_move)
+        self._pass_on = table.foreign.pass_on(self._move_once)
         self._tasks = Tasks()
         self._load()
         table.recovery.chores.append(self._thaw_unrecorded)
@@ -116,13 +117,22 @@ class Departures:
         raise_refusal(pid, reply)
 
     async def _answer_once(self, request: messages.Move, call: Call) -> Reply:
-        """Move the process only once, even if the connection to the caller breaks."""
-        once = request.once
-        if once not in self._asked:
-            self._asked[once] = move = asyncio.ensure_future(self._pass_on(request, call))
+        """Give a repeated request the same answer, wherever the process is by now."""
+        passed = dataclasses.replace(request, hops=request.hops + 1)
+        key = f"{request.once}/{request.hops}"
+        return await self._do_once(key, lambda: self._pass_on(passed, call))
+
+    async def _move_once(self, request: messages.Move) -> Reply:
+        """Move the process only once, by whichever way the request comes again."""
+        return await self._do_once(request.once, lambda: self._answer_move(request))
+
+    async def _do_once(self, key: str, work: Callable[[], Awaitable[Reply]]) -> Reply:
+        """Finish `work` and keep its reply, even if the connection to the caller breaks."""
+        if key not in self._asked:
+            self._asked[key] = task = asyncio.ensure_future(work())
             later = asyncio.get_running_loop().call_later
-            move.add_done_callback(lambda _: later(REMEMBERED_S, self._asked.pop, once))
-        return await asyncio.shield(self._asked[once])
+            task.add_done_callback(lambda _: later(REMEMBERED_S, self._asked.pop, key))
+        return await asyncio.shield(self._asked[key])
 
     async def _answer_move(self, request: messages.Move) -> Reply:
         pid = request.pid

@@ -28,6 +28,8 @@ class Move(Inquiry, kind="move"):
     """The process waits on the target for all its memory, however large."""
     descendants: Sequence[Pid] = ()
     """The processes that move along or not at all, each after its parent."""
+    hops: Natural = 0
+    """How often the request has been passed on. It may come back to a node that waits for it."""
 
     @property
     def pids(self) -> list[int]:
