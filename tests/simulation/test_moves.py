@@ -198,3 +198,16 @@ def test_a_parent_that_ends_while_its_child_leaves_needs_no_placeholder():
         assert child not in nodes[2].processes
 
     run(play)
+
+
+def test_a_child_is_heard_of_after_its_parents_failed_arrival_has_cost_the_stand_in():
+    async def play(story, nodes):
+        child = story.fork(PID)
+        await move(story, child, 2)
+        set_fault(nodes[1], "departure-ready", "criu")
+        assert await story.move(PID, nodes[2])
+        story.exit(child)
+        await story.settle()
+        assert story.world.exits[child] == [EXITED]
+
+    run(play)

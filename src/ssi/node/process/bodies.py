@@ -81,7 +81,7 @@ class Bodies(Driver[Body]):
             stand_ins.hold(body.now.parent, body)
         recovery.on_restart.append(lambda: self._on_restart(cluster))
         stand_ins.on_change = self._on_job
-        stand_ins.on_end = self._watch_below
+        stand_ins.on_end = self.watch_below
         recovery.serve(
             messages.ListBodies.answered_by(self._answer_list),
             messages.SignalBody.answered_by(self._answer_signal),
@@ -173,7 +173,7 @@ class Bodies(Driver[Body]):
         if body.now.parent:
             await self._stand_ins.end(body.now.parent)
 
-    def _watch_below(self, parent: int) -> None:
+    def watch_below(self, parent: int) -> None:
         """Watch the bodies and remnants whose parent is no stand-in from now on."""
         for body in self._list_below(parent) if self._is_resumed and parent else ():
             self.apply(body, life.on_orphan)
@@ -285,7 +285,7 @@ class Bodies(Driver[Body]):
 
     def begin(self, body: Cell[Body]) -> None:
         """Mark the body as running, and start reporting its state to the ghost."""
-        self._watch_below(body.now.pid)
+        self.watch_below(body.now.pid)
         self.apply(body, life.on_begin, self._kernel.find_start(body.now.pid))
 
     async def find_started(self, pids: Sequence[int]) -> Cell[Body] | None:

@@ -306,6 +306,8 @@ class Arrivals:
 
     async def _end_body(self, body: Cell[Body]) -> None:
         """Kill and drop a body that will not run here."""
+        if body.now.pid not in self._locator.stand_ins:
+            self._bodies.watch_below(body.now.pid)  # the body may have replaced their stand-in
         if body.now.pid and body.now.status is None:
             self._kernel.kill(body.now.pid)
             await self._bodies.wait_end(body)
