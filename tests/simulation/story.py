@@ -165,6 +165,8 @@ class Story:
         """Kill a stand-in, but not the parent of a body: no other process hears its stops."""
         launchers = [one for one in node.processes.values() if one.program.name == "launcher"]
         others = [one for one in launchers[1:] if set(one.children) <= set(launchers)]
+        # The process may replace its own stand-in later.
+        others = [one for one in others if all(child.pid != PID for child in one.children)]
         if others:
             others[number % len(others)].end()
 
@@ -180,11 +182,21 @@ class Story:
             self._check(pid)
         assert all(ssid.is_dead or task.done() for ssid, task in self.requests), "a request hangs"
 
+    def _has_lost_tie(self, pid):
+        """Return whether a child has outlived its home, or its parent's remnant.
+
+        Its parent then hears of a SIGKILL, and the signals that its ghost had are lost.
+        """
+        if pid == PID or not self.world.restarts:
+            return False
+        is_orphan = not self.where(self.parents[pid])
+        return self.world.exits[pid] == [signal.SIGKILL] or (is_orphan and self.world.crashes)
+
     def _check(self, pid):
         world, running = self.world, self.world.list_running(pid)
         for one in world.list_copies(pid):
             assert not one.tracer, "a copy is held for ever"
-        if not self.home.is_up:
+        if not self.home.is_up or (running and self._has_lost_tie(pid)):
             return
         if any(not parent.is_stopped for parent in world.list_running(self.parents[pid])):
             assert len(world.exits[pid]) == (not running), (
