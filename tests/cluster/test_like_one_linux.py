@@ -75,6 +75,8 @@ apt-get "$@" update
 apt-get "$@" source --download-only coreutils
 mkdir -p coreutils
 tar -C coreutils --strip-components=1 --wildcards -xf *.orig.tar.xz '*/tests' '*/init.cfg'
+# Its 4000 reads of another node's FIFO take 8 s on a busy host.
+sed -i 's/timeout 10 dd of=/timeout 100 dd of=/' coreutils/tests/misc/tee.sh
 """
 SCRIPTS = (
     "cat/cat-buf",
