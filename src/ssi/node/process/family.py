@@ -214,7 +214,7 @@ class Family:
         ghost = self._ghosts.find(parent)
         if ghost is None or pid not in ghost.now.dropped:
             return parent in self.locator.stand_ins
-        if self._kernel.is_stopped(parent):
+        if ghost.now.kind is not Kind.REMNANT and self._kernel.is_stopped(parent):
             self._kernel.wake(parent)
             await self._kernel.wait_freed(pid)
             await self._ghosts.stop_again(ghost)

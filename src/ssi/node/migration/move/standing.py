@@ -122,7 +122,7 @@ class Standing:
     async def _wait_back(self, ghost: Cell[Ghost], *, stopped: bool) -> None:
         """Wait until the process is a ghost again; stop the ghost if `stopped`."""
         await self._ghosts.wait_for(lambda: ghost.now.is_settled)
-        if stopped:
+        if stopped and ghost.now.kind is not Kind.REMNANT:  # nothing would continue a remnant
             await self._ghosts.stop_again(ghost)
 
     async def on_question(self, arrival: Arrival, question: Question, number: int) -> Answer:
