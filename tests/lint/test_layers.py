@@ -244,10 +244,12 @@ def test_clean_code_is_left_alone() -> None:
 DECISIONS = [
     *SOURCE.glob("node/process/lifecycle/*.py"),
     SOURCE / "node/migration/move/protocol.py",
+    *SOURCE.glob("host/cluster/supervisor/decisions/*.py"),
+    *(SOURCE / f"node/services/engine/{name}.py" for name in ("lifecycle", "plan", "rules")),
 ]
 
 
 @pytest.mark.parametrize("path", sorted(DECISIONS), ids=lambda path: path.name)
-def test_the_process_table_decides_without_io(path: Path) -> None:
+def test_decisions_do_no_io(path: Path) -> None:
     names = {name.split(".")[0] for name in imported(ast.parse(path.read_text()))}
     assert not names & {"os", "asyncio", "time", "pathlib", "socket", "random", "secrets"}

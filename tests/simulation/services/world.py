@@ -181,10 +181,10 @@ def simulate(play, seed):
         try:
             runner.run(run(Path(directory)))
         except AssertionError as error:
-            error.add_note(f"SERVICES_SEED={seed} SERVICES_RUNS=1 repeats this run")
+            error.add_note(f"SIMULATION_SEED={seed} SIMULATION_RUNS=1 repeats this run")
             raise
 
 
 def list_seeds(runs):
-    first = int(os.environ.get("SERVICES_SEED", "0"))
-    return range(first, first + int(os.environ.get("SERVICES_RUNS", runs)))
+    first = int(os.environ.get("SIMULATION_SEED", "0"))
+    return range(first, first + int(os.environ.get("SIMULATION_RUNS", runs)))
