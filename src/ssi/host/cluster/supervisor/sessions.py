@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 from ssi.common.hostmessages import ConsoleSize
@@ -11,6 +10,7 @@ from ssi.common.line import Line
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.supervisor.decisions.member import Dead
 from ssi.host.cluster.supervisor.supervisor import Supervisor
+from ssi.host.racing import race
 from ssi.host.uml.console import BEHIND
 
 
@@ -39,15 +39,9 @@ async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> 
     if request.past and console.past:
         show(console.past)
     console.watchers.add(show)
-    listening = asyncio.create_task(listen())
-    lost = asyncio.create_task(supervisor.changes.wait_for(lambda: node.member.is_gone))
     try:
-        await asyncio.wait({listening, lost}, return_when=asyncio.FIRST_COMPLETED)
-        if listening.done():
-            listening.result()  # a malformed message is no detach
-        phase = node.member.phase
-        return {"lost": lost.done(), "reboots": isinstance(phase, Dead) and phase.reboots}
+        await race(listen(), supervisor.changes.wait_for(lambda: node.member.is_gone))
     finally:
         console.watchers.discard(show)
-        listening.cancel()
-        lost.cancel()
+    phase = node.member.phase
+    return {"lost": node.member.is_gone, "reboots": isinstance(phase, Dead) and phase.reboots}

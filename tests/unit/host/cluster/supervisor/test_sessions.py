@@ -7,9 +7,12 @@ import asyncio
 from collections.abc import AsyncIterator
 from unittest.mock import Mock
 
+import pytest
+
 from ssi.common.changes import Changes
 from ssi.common.wire import Message
 from ssi.host.cluster.requests import Attach, ConsoleOutput, ConsoleSeen
+from ssi.host.cluster.supervisor.decisions.member import Dead, Member, Running
 from ssi.host.cluster.supervisor.sessions import run_console
 from ssi.host.uml.console import BEHIND
 
@@ -31,3 +34,20 @@ def test_output_resumes_when_a_slow_client_has_caught_up() -> None:
     client = Mock(post=shown.append, messages=read_late)
     asyncio.run(run_console(supervisor, Attach(1, past=False), client))
     assert shown[-1].data == b"later"
+
+
+@pytest.mark.parametrize("reboots", [False, True])
+def test_the_session_ends_with_its_node(*, reboots: bool) -> None:
+    node = Mock(member=Member(1, Running(0)))
+    node.virtual.console.watchers = set()
+    supervisor = Mock(find=lambda _: node, changes=Changes())
+
+    async def stay() -> AsyncIterator[Message]:
+        yield ConsoleSeen(1).dump()
+        node.member.phase = Dead("", reboots)
+        supervisor.changes.notify()
+        await asyncio.Event().wait()
+
+    answer = asyncio.run(run_console(supervisor, Attach(1, past=False), Mock(messages=stay)))
+    assert answer == {"lost": True, "reboots": reboots}
+    assert not node.virtual.console.watchers
