@@ -10,6 +10,7 @@ import pytest
 
 from simulation.host.wires import Line
 from simulation.host.world import simulate
+from ssi.common import wire
 from ssi.common.hostmessages import Fence, FenceRecorded, Log
 from ssi.common.nodes import FEW
 from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
@@ -356,6 +357,24 @@ async def test_a_joiner_has_its_whole_time_to_form_a_ring(world):
     time_s = await measure_with_pause(world, lambda: not starting.failures)
     assert time_s == BOOT_S + (FEW + 1) * BOOT_EACH_S
     assert (await adding)["failed"] == [FEW + 1]
+
+
+# -- answers ---------------------------------------------------------------------------------------
+
+
+@simulated
+async def test_the_client_drops_no_field_of_an_answer(world):
+    async def check(request, *unused):
+        sent = wire.decode(wire.encode(await world.do(request)))
+        read = wire.decode(wire.encode(request.load_answer(sent)))
+        assert read == {key: sent[key] for key in sent.keys() - {"is", *unused}}
+
+    await check(Start([1, 2, 3], FAR), "cancelled")
+    crash(world.latest[2])
+    await world.wait_whole(1, 3)
+    await check(Status(), "id")
+    await check(Remove([3]))
+    await check(Stop())
 
 
 # -- errors in the supervisor ----------------------------------------------------------------------
