@@ -318,3 +318,13 @@ async def test_a_unit_that_fails_before_its_turn_waits_again(world):
     world.write_inittab("rc:3:service@1:*")
     await world.settle()
     assert world.list_starts("slow") == [1, 2, 1]
+
+
+@simulated
+async def test_a_forking_unit_that_leaves_no_daemon_marks_no_process(world):
+    """To prlimit(2), PID 0 is ssid itself, which the next start would take for the daemon."""
+    world.write_unit("bare", "Type=forking", "KillMode=process", "ExecStart=job bare")
+    for _ in range(2):
+        world.order(Verb.START, "bare")
+        await world.settle()
+    assert world.list_starts("bare") == [1, 1]

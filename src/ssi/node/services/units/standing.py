@@ -111,7 +111,7 @@ class UnitStanding(Runner[UnitRun]):
         )
 
     def take_main(self, process: ServiceProcess) -> dict[str, object]:
-        if (mark := self.mark).sessions:
+        if process.pid and (mark := self.mark).sessions:  # PID 0 would mark ssid itself
             self._supervisor.mark(process.pid, dataclasses.replace(mark, main=process.pid))
         return super().take_main(process)
 
