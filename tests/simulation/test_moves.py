@@ -12,6 +12,8 @@ from simulation.kernel import PID
 from simulation.outcomes import DEATHS, ENDS, HOME, MOVES, POINTS, SOURCE, STAYS, TARGET, WAYS
 from simulation.story import EXITED, Story
 from simulation.world import simulate
+from ssi.node.process.lifecycle.body import Phase, on_drop
+from ssi.node.process.lifecycle.transit import Transit
 
 SEEDS = range(2)
 
@@ -209,5 +211,23 @@ def test_a_child_is_heard_of_after_its_parents_failed_arrival_has_cost_the_stand
         story.exit(child)
         await story.settle()
         assert story.world.exits[child] == [EXITED]
+
+    run(play)
+
+
+def test_a_request_about_an_unknown_pid_waits_for_no_later_start():
+    """On a busy node, some command is always starting."""
+
+    async def play(_, nodes):
+        table = nodes[2].ssid.table
+        earlier = table.bodies.add(table.bodies.make("a1", 1, Phase.STARTING))
+        request = nodes[2].ssid.spawn(table.locator.locate(PID, Transit.NEW))
+        await asyncio.sleep(1)
+        assert not request.done()
+        later = table.bodies.add(table.bodies.make("a2", 1, Phase.STARTING))
+        table.bodies.apply(earlier, on_drop)
+        await asyncio.sleep(1)
+        assert request.done()
+        table.bodies.apply(later, on_drop)
 
     run(play)

@@ -11,6 +11,7 @@ from ssi.node.process.bodies import Bodies
 from ssi.node.process.ghosts import Ghosts
 from ssi.node.process.groups import Groups
 from ssi.node.process.kernel import LocalKernel
+from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.transit import Transit, find_transit
 from ssi.node.process.standins import StandIns
 
@@ -71,18 +72,26 @@ class Locator:
     async def locate(self, pid: int, past: Transit, *, timeout_s: float | None = None) -> int:
         """Wait until `pid` is in none of the phases `past`, or the time is up; then `find` it."""
         if past and self.transit_of(pid) & past:
-            await self._changes.wait_within(timeout_s, lambda: not self.transit_of(pid) & past)
+            earlier = set(self.bodies.cells)
+
+            def is_over() -> bool:
+                # A later start counts only once it has the PID: a busy node always has a start.
+                bodies = (one.now for one in self.bodies.cells if one.now.pid or one in earlier)
+                return not self._find_transit(pid, bodies) & past
+
+            await self._changes.wait_within(timeout_s, is_over)
         return self.find(pid)
 
     def transit_of(self, pid: int) -> Transit:
         """Return the present phases of `pid` on this node."""
+        return self._find_transit(pid, self.bodies)
+
+    def _find_transit(self, pid: int, bodies: Iterable[Body]) -> Transit:
         ghost = self.ghosts.find(pid)
         is_known = (
             origin_of(pid) in {0, self.node} or self.only_holds_pid(pid) or self.bodies.find(pid)
         )
-        found = find_transit(
-            pid, ghost.now if ghost else None, self.bodies, is_unknown=not is_known
-        )
+        found = find_transit(pid, ghost.now if ghost else None, bodies, is_unknown=not is_known)
         for phases in self._entered.values():
             found |= phases.get(pid, Transit.NONE)
         return found
