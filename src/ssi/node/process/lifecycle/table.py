@@ -84,7 +84,7 @@ def step(record: R, event: Callable[[R], R], boots: Boots | None) -> tuple[R, li
 class Cell(Generic[R]):
     """A place in the table, for those who follow a process. Only the table replaces `now`."""
 
-    __cells__ = ("now",)
+    __slots__ = ("now",)
 
     def __init__(self, record: R) -> None:
         self.now = record

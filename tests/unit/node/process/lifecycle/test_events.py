@@ -51,6 +51,11 @@ def test_an_event_leaves_the_former_record_as_it_was():
     assert (before.status, table.cell.now.status) == (None, EXITED)
 
 
+def test_a_cell_takes_no_field_of_its_record():
+    with pytest.raises(AttributeError):
+        connect().cell.status = EXITED
+
+
 def test_the_close_of_its_only_descriptor_does_not_end_a_ghost():
     assert connect(adopted=True).tell(ghost.on_close, 2, 64) == [Tell(Order.CLOSE, 64)]
 
