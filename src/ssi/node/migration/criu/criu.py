@@ -17,6 +17,7 @@ from pathlib import Path
 
 from ssi.common.tools import BIN, OWN_PATH
 from ssi.node.base.processes import URGENT, start_process
+from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.migration.criu.rewrite import find_port
 from ssi.node.porter.program import close_all
@@ -122,13 +123,9 @@ async def learn_kernel() -> None:
     entered = Path(f"{ENTER}.{secrets.token_hex(4)}")
     await asyncio.to_thread(shutil.copy, _ROOTS_ENTER, entered)
     entered.rename(ENTER)
-    # CRIU runs in a mount namespace with a suitable /run and the kernel's own /proc.
-    script = (
-        "mount -t tmpfs none /run && mount -t proc none /proc && "
-        f"{PROGRAM} check >&2; cat /run/criu.kdat"
-    )
+    script = read_script("probe-kernel.sh")
     process = await asyncio.create_subprocess_exec(
-        *script_argv('exec unshare --mount sh -c "$1"', script),
+        *script_argv('exec unshare --mount sh -c "$@"', script, "sh", PROGRAM),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
