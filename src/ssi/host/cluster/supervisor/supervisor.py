@@ -47,7 +47,7 @@ class Supervisor:
         self.place = ClusterPlace(spec.id)
         self.hosts = hosts
         self.switch = switch
-        self.state = State(spec, key, self.place.logs)
+        self.state = State(spec, key, str(self.place.logs))
         self.changes = Changes()
         self.nodes: dict[int, LiveNode] = {}
         self.lines = Lines(self.state, self.apply, self.nodes, self.place)

@@ -7,7 +7,6 @@ import dataclasses
 import enum
 import math
 from collections.abc import Sequence
-from pathlib import Path
 
 from ssi.common.arbiter import Arbiter
 from ssi.common.errors import SsiError
@@ -98,7 +97,7 @@ class OpenFence:
 class State:
     """One cluster. Only `machine.step` and the functions that it calls change the state."""
 
-    def __init__(self, spec: ClusterSpec, key: bytes, logs: Path) -> None:
+    def __init__(self, spec: ClusterSpec, key: bytes, logs: str) -> None:
         self.spec = spec
         self.key = key
         self.logs = logs
