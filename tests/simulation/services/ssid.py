@@ -119,6 +119,8 @@ class Peers:
     async def _ask(self, node, request):
         processes = self._world.processes
         await self._world.reach(node)
+        if not self._world.can_search:
+            raise OSError("too many open files")
         found = [
             one for one in processes.living if one.is_on(node) and one.is_chosen(request.choice)
         ]

@@ -209,6 +209,19 @@ def test_a_program_that_never_runs_is_given_up(path):
     simulate(play, 0)
 
 
+def test_an_error_before_a_programs_start_is_logged_and_counted(caplog):
+    async def play(world):
+        world.can_search = False
+        world.register("one", max_errors=3, respawn_s=30)
+        await world.settle(25)
+        assert world.find_slot("one").run == 1
+        await world.settle()
+        assert world.find_slot("one").state is SlotState.DOWN
+        assert caplog.text.count("slot 1: serve: too many open files") == 3
+
+    simulate(play, 0)
+
+
 @simulated
 async def test_a_programs_status_rejects_a_node_or_keeps_it_down(world):
     world.register("one", reject=7, down=128 + signal.SIGKILL)

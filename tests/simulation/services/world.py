@@ -51,6 +51,8 @@ class World:
         self.failures, self.ssids, self.units = [], {}, {}
         self.unreadable = set()
         """The units whose files cannot be read the next time."""
+        self.can_search = True
+        """Whether the nodes can look for a lineage's processes."""
         self.processes = Processes(self.delay, self.failures)
         self._boots, self._tasks = itertools.count(1), []
 

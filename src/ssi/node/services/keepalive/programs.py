@@ -31,6 +31,7 @@ from ssi.node.services.engine.engine import FrontEnd
 from ssi.node.services.engine.lifecycle import (
     DOWN,
     STOPPING,
+    Phase,
     Status,
     to_shell_status,
 )
@@ -115,6 +116,15 @@ class SlotRunner(Runner[SlotRun]):
             status = self.run.exit_status or self._describe(now.code)
             logger.info("%s has ended with status %d", self.run.program.path, status)
 
+    async def _carry_out(self, phase: Phase) -> Outcome:
+        try:
+            return await super()._carry_out(phase)
+        except (OSError, SsiError, ValueError) as error:
+            logger.error("slot %d: %s: %s", self.run.slot.number, self.run.program.path, error)
+            if phase not in STOPPING:
+                self.update(exit_status=CANNOT_START)
+            raise
+
     async def _prepare(self) -> Outcome:
         program = self.run.program
         await self._supervisor.clear(
@@ -126,12 +136,7 @@ class SlotRunner(Runner[SlotRun]):
         return DONE
 
     async def _spawn(self) -> ServiceProcess:
-        try:
-            return await self._start(self._supervisor, self.key, self.run.program, self._mark)
-        except (OSError, SsiError, ValueError) as error:
-            logger.error("slot %d: %s: %s", self.run.slot.number, self.run.program.path, error)
-            self.update(exit_status=CANNOT_START)
-            raise
+        return await self._start(self._supervisor, self.key, self.run.program, self._mark)
 
     @property
     def _local_choice(self) -> Choice:
