@@ -334,6 +334,31 @@ async def test_a_unit_that_fails_before_its_turn_waits_again(world):
 
 
 @simulated
+async def test_a_restart_after_a_failed_wait_counts_as_one_start(world):
+    limit = "StartLimitBurst=2", "StartLimitIntervalSec=1000"
+    world.write_unit("one", "ExecStart=serve one", "Restart=always", *limit)
+    world.order(Verb.START, "one")
+    await world.settle()
+    world.unreadable.add("one.service")
+    world.order(Verb.RESTART, "one")
+    await world.settle()
+    assert world.list_starts("one") == [1, 1]
+    kill(world, "one")
+    await world.settle()
+    assert not world.processes.living
+
+
+@simulated
+async def test_an_order_after_a_failed_wait_counts_as_one_start(world):
+    world.write_unit("bad", "ExecStart=fail bad", "StartLimitBurst=2", "StartLimitIntervalSec=1000")
+    for unreadable in [], ["bad.service"], [], []:
+        world.unreadable.update(unreadable)
+        world.order(Verb.START, "bad")
+        await world.settle()
+    assert len(world.list_starts("bad")) == 2
+
+
+@simulated
 async def test_a_forking_unit_that_leaves_no_daemon_marks_no_process(world):
     """To prlimit(2), PID 0 is ssid itself, which the next start would take for the daemon."""
     world.write_unit("bare", "Type=forking", "KillMode=process", "ExecStart=job bare")

@@ -269,7 +269,7 @@ def _finish(rules: Rules, status: Status, now: float) -> Status:
     status = replace(status, main=0, control=0)
     if status.again:
         status = replace(status, again=False, result=SUCCESS, reason="", code=None, restarts=0)
-        return _enter(rules, status, Phase.WAITING, now)
+        return _enter(rules, replace(status, lacks_turn=False), Phase.WAITING, now)
     status = replace(status, pending=False, ok=is_good if status.pending else status.ok)
     if not is_good:
         status = replace(status, failures=status.failures + 1)
@@ -331,6 +331,8 @@ def on_done(
     """The phase's action is over, with one of systemd's results."""
     phase = status.phase
     if phase is Phase.WAITING:
+        if status.lacks_turn and result == SUCCESS:  # this restart was counted before its wait
+            status = replace(status, starts=status.starts[:-1])
         status = replace(status, lacks_turn=result != SUCCESS)
     if result == SUCCESS:
         if phase in COMMANDS:
