@@ -36,6 +36,9 @@ class Member:
     def propose(self, operation):
         self._unsent.put_nowait(operation)
 
+    def set_state(self, node, state, _cause):
+        self._world.set_state(node, state)
+
     async def send(self):
         while True:
             operation = await self._unsent.get()

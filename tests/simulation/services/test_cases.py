@@ -4,15 +4,19 @@
 from __future__ import annotations
 
 import signal
+from types import SimpleNamespace
 
 import pytest
 
 from simulation.services.world import NODES, list_seeds, simulate
-from ssi.node.cluster.state.init import SetLevel
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.cluster.state.init import How, Phase, SetLevel, SetShutdown, Shutdown
 from ssi.node.cluster.state.keepalive import Clear, Drop, Register
 from ssi.node.cluster.state.program import Program, Spread
 from ssi.node.cluster.state.services import Verb
 from ssi.node.cluster.state.slots import Slot, SlotState
+from ssi.node.cluster.state.view import NodeState
+from ssi.node.services.init.shutdown import STOPPING_S, ShutdownDriver
 
 
 def simulated(play):
@@ -366,3 +370,30 @@ async def test_a_forking_unit_that_leaves_no_daemon_marks_no_process(world):
         world.order(Verb.START, "bare")
         await world.settle()
     assert world.list_starts("bare") == [1, 1]
+
+
+# -- shutdowns -------------------------------------------------------------------------------------
+
+
+class SilentDriver(ShutdownDriver):
+    def _wall(self, _text):
+        pass
+
+
+@pytest.mark.parametrize("is_alone", [False, True], ids=["cluster", "node"])
+def test_a_program_and_a_hung_ssid_hold_up_no_shutdown(is_alone):
+    async def play(world):
+        world.register("kept", "stubborn")
+        await world.settle()
+        assert world.list_nodes("kept") == [1]
+        await world.kill_ssid(2)
+        if is_alone:
+            world.set_state(1, NodeState.SHUTDOWN)
+        else:
+            world.apply(SetShutdown(Shutdown(How.HALT, 1.0, "test", "", Phase.STOPPING)))
+        ssid, host = world.ssids[1], SimpleNamespace(on=lambda *_: None, send=lambda _: None)
+        driver = SilentDriver(ssid.member, ssid.engine, host, lambda _: ssid.engine.close())
+        assert await wait_at_most(STOPPING_S / 2, driver.run())
+        assert not world.processes.living
+
+    simulate(play, 0)

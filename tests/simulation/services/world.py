@@ -18,7 +18,7 @@ from ssi.node.cluster.state.init import SetEntries
 from ssi.node.cluster.state.inittab import parse_inittab
 from ssi.node.cluster.state.keepalive import Keepalive, Load, Register
 from ssi.node.cluster.state.program import Program
-from ssi.node.cluster.state.services import Give, Links, are_held
+from ssi.node.cluster.state.services import Give, Kind, Links, are_held
 from ssi.node.cluster.state.slots import Slot
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
@@ -125,7 +125,7 @@ class World:
         """The node's services end, and then the node."""
         self.set_state(node, NodeState.SHUTDOWN)
         await self.changes.wait_for(
-            lambda: not are_held(self.state.services, self.state.view, node)
+            lambda: not are_held(self.state.services, self.state.view, node, Kind.UNIT)
         )
         self.set_state(node, NodeState.GOINGDOWN)
         await self.ssids[node].engine.close()

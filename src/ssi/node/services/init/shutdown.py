@@ -133,7 +133,7 @@ class ShutdownDriver:
         def has_stopped() -> bool:
             state = self._cluster.state
             return self._engine.is_idle(Kind.ENTRY) and not are_held(
-                state.services, state.view, self._cluster.node
+                state.services, state.view, self._cluster.node, Kind.UNIT
             )
 
         await self._wait_stopped(lambda: self._state is not NodeState.SHUTDOWN or has_stopped())
@@ -143,13 +143,13 @@ class ShutdownDriver:
             await self._cluster.changes.wait_for(lambda: self._state is not NodeState.SHUTDOWN)
 
     def _have_all_stopped(self) -> bool:
-        """Whether services have ended on all nodes, and entries for a shutdown have run."""
+        """Whether units have ended on all nodes, and entries for a shutdown have run."""
         state = self._cluster.state
         if self._phase is not Phase.STOPPING:
             return True
         return (
             self._engine.is_idle(Kind.ENTRY)
-            and not are_held(state.services, state.view)
+            and not are_held(state.services, state.view, kind=Kind.UNIT)
             and is_through(state, actions=("shutdown",))
         )
 
