@@ -276,6 +276,17 @@ async def test_a_reboot_comes_although_a_joiner_knows_nothing_of_it(world):
 
 
 @simulated
+async def test_a_clean_node_that_has_left_is_not_late(world):
+    await start(world, FEW + 2)
+    world.latest[2].ssid_stalls_until_s = math.inf
+    stopping = world.ask(Stop(60))
+    await wait_stage(world, 3, Stage.LEFT)
+    stall(world.latest[3])
+    assert world.latest[3].is_alive
+    assert (await stopping)["killed"] == [2]
+
+
+@simulated
 async def test_a_stop_kills_the_nodes_that_are_late(world):
     await start(world, 3)
     world.latest[2].ssid_stalls_until_s = math.inf

@@ -75,13 +75,12 @@ class Stage(enum.IntEnum):
     READY = enum.auto()
     STOPPING = enum.auto()
     LEAVING = enum.auto()
-    CLEAN = enum.auto()  # writes no more, and waits to be switched off with all
     LEFT = enum.auto()
 
     @property
     def shown(self) -> str:
         """The name for users, who know only the names of `PhaseReached`."""
-        return {Stage.HELD: Stage.MOUNTED, Stage.CLEAN: Stage.LEAVING}.get(self, self).name.lower()
+        return (Stage.MOUNTED if self is Stage.HELD else self).name.lower()
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -92,6 +91,8 @@ class Member:
     phase: Phase
     """Only `life` changes the phase, and never back."""
     stage: Stage = Stage.BOOTING
+    is_clean: bool = False
+    """Whether the node has said that it writes no more, and may be switched off with all."""
     has_disk: bool = True
     boot: str = ""
     """The ID of this boot, as the node reports it."""

@@ -83,7 +83,7 @@ def on_going(state: State, member: Member, going: Going) -> None:
 
 def on_clean(state: State, member: Member, _: RootClean) -> None:
     """The node writes no more."""
-    _reach(state, member, Stage.CLEAN)
+    member.is_clean = True
     state.exports.release(member.number)
 
 

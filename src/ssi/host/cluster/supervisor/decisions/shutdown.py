@@ -28,7 +28,7 @@ def allow_more_s(state: State) -> float:
 
 def list_unclean(state: State) -> list[int]:
     """Return the nodes for which a kill would be a crash."""
-    return sorted(node for node, one in state.members.items() if one.stage is not Stage.CLEAN)
+    return sorted(node for node, one in state.members.items() if not one.is_clean)
 
 
 def on_switch_off(state: State) -> None:
