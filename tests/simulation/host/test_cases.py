@@ -276,6 +276,20 @@ async def test_a_reboot_comes_although_a_joiner_knows_nothing_of_it(world):
 
 
 @simulated
+async def test_a_reboot_waits_for_a_joiner_that_could_pass_it_on(world):
+    await start(world, 2)
+    world.ask(Add([3]))
+    await wait_stage(world, 3, Stage.RING)
+    joiner = world.latest[3]
+    joiner.ssid_stalls_until_s = world.now_s + 40
+    await world.wait(lambda: len(joiner.ring) == 3, "node3 does not join the ring")
+    go_down(world, "reboot")
+    await world.wait(lambda: len(world.boots) > 3, "no node boots")
+    assert not joiner.is_alive
+    await world.wait_whole(1, 2, 3)
+
+
+@simulated
 async def test_a_clean_node_that_has_left_is_not_late(world):
     await start(world, FEW + 2)
     world.latest[2].ssid_stalls_until_s = math.inf

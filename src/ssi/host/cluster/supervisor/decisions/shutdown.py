@@ -38,16 +38,9 @@ def on_switch_off(state: State) -> None:
 
 
 def on_death(state: State, member: Member) -> None:
-    """Reboot when all nodes that know of the reboot are dead; end when the last node has left."""
+    """End the cluster when its last node has left, unless a reboot follows."""
     state.reboot_awaits.discard(member)
-    if state.reboot_awaits or state.is_stopping:
-        return
-    if nodes := sorted(state.rebooting):
-        state.rebooting.clear()
-        if not state.members:
-            state.deaths.clear()
-        state.reboots.append(Reboot(_start_each(state, nodes), nodes[FEW:]))
-    elif member.is_leaving and not state.members:
+    if member.is_leaving and not (state.members or state.rebooting or state.is_stopping):
         state.emit(Finish())
 
 
@@ -55,9 +48,22 @@ def advance(state: State) -> None:
     """Switch a large cluster's nodes off when none writes any more, and go on with a reboot."""
     if not list_unclean(state):
         life.kill_all(state, state.members.values())
+    if _is_reboot_due(state):
+        nodes = sorted(state.rebooting)
+        state.rebooting.clear()
+        if not state.members:
+            state.deaths.clear()
+        state.reboots.append(Reboot(_start_each(state, nodes), nodes[FEW:]))
     for reboot in state.reboots:
         _continue_reboot(state, reboot)
     state.reboots = [reboot for reboot in state.reboots if reboot.starts]
+
+
+def _is_reboot_due(state: State) -> bool:
+    """A joiner may know of the shutdown, and would pass it on. One that comes up knows nothing."""
+    if not state.rebooting or state.reboot_awaits or state.is_stopping:
+        return False
+    return all(one.is_ready for one in state.members.values())
 
 
 def _start_each(state: State, nodes: Sequence[int]) -> list[Start]:
