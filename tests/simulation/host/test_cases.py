@@ -155,6 +155,21 @@ async def test_an_add_during_a_large_start_costs_no_node(world):
     await world.wait_whole(*nodes)
 
 
+@pytest.mark.parametrize("booting", [1, 5])
+@simulated
+async def test_an_add_waits_for_the_joiners_of_another_start(world, booting):
+    world.hosts.broken.add(20)
+    world.ask(Start(list(range(1, 21))))
+    await wait_stage(world, booting, Stage.BOOTING)
+    line = Line(None)
+    cancelled, failing = world.ask(Add([5]), line), world.ask(Add([20]))
+    asyncio.get_running_loop().call_later(2, line.hang_up)
+    assert (await world.do(Add([5])))["failed"] == []
+    assert world.supervisor.state.members[5].is_ready
+    assert (await cancelled)["cancelled"]
+    assert (await failing)["failed"] == [20]
+
+
 @simulated
 async def test_a_cluster_grows_without_a_joiner_that_fails(world):
     await start(world, 2)

@@ -40,7 +40,7 @@ from ssi.host.cluster.requests import (
 )
 from ssi.host.cluster.supervisor import status
 from ssi.host.cluster.supervisor.decisions.machine import on_faults
-from ssi.host.cluster.supervisor.decisions.starting import StartCancelled
+from ssi.host.cluster.supervisor.decisions.starting import StartCancelled, find_joiners
 from ssi.host.cluster.supervisor.owner import Owner
 from ssi.host.cluster.supervisor.pausing import USER
 from ssi.host.cluster.supervisor.publishing import Publishing
@@ -201,8 +201,10 @@ class Control:
             await asyncio.wait({preparing})
             if not preparing.cancelled():
                 preparing.result()
+                claimed = find_joiners(self._state).intersection(nodes)
                 with contextlib.suppress(StartCancelled):
-                    failed = await supervisor.start(new, leaving)
+                    own = await supervisor.start(new, leaving)
+                    failed = sorted({*own, *await supervisor.wait_joined(claimed, leaving)})
         finally:
             supervisor.lines.watchers.remove(report)
             leaving.cancel()

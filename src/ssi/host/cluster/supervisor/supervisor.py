@@ -114,6 +114,15 @@ class Supervisor:
             raise start.error
         return sorted(start.failures)
 
+    async def wait_joined(self, joiners: Collection[int], cancel: asyncio.Task[object]) -> set[int]:
+        """Wait for the starts of `joiners`; return those that are not up. Raises StartCancelled."""
+        cancel.add_done_callback(lambda _: self.changes.notify())
+        while not starting.find_joiners(self.state).isdisjoint(joiners):
+            if cancel.done():
+                raise starting.StartCancelled("the start was cancelled")
+            await self.changes.wait()
+        return set(joiners) - {node for node, one in self.state.members.items() if one.is_ready}
+
     async def crash(self, nodes: Collection[int]) -> None:
         """Kill `nodes`, as a power failure would; return when they are dead."""
         victims = [member for node, member in self.state.members.items() if node in nodes]

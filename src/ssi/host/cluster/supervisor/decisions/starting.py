@@ -78,6 +78,11 @@ def on_kept_apart(state: State, nodes: frozenset[int]) -> None:
     state.apart = nodes
 
 
+def find_joiners(state: State) -> frozenset[int]:
+    """Return the joiners of the starts that are under way."""
+    return frozenset(node for start in state.starts for node in start.joiners)
+
+
 def advance(state: State) -> None:
     """Take each start as far as it can go."""
     for start in state.starts:
