@@ -209,6 +209,7 @@ class Launcher:
         self._socket: socket.socket | None = None
         self._jobs: dict[str, _Job] = {}
         self._failed: dict[str, tuple[int, bool]] = {}
+        self._unanswered: set[str] = set()
         self._listed = False
         self._is_stand_in = False
         self._changes = Changes()
@@ -320,6 +321,7 @@ class Launcher:
             self._failed.pop(key, None)
             packet, strings = _pack_start(key, program, numbers or range(len(fds)))
             self._send_start(packet, strings, fds)
+            self._unanswered.add(key)
             await self._changes.wait_for(
                 lambda: key in self._jobs or key in self._failed or self._socket is None
             )
@@ -330,6 +332,14 @@ class Launcher:
         if key not in self._jobs:
             raise Unanswered("the launcher is gone")
         return self._jobs[key].pid
+
+    def is_starting(self, prefix: str) -> bool:
+        """Return whether a start, even a cancelled one, under such a key is still unanswered."""
+        return any(key.startswith(prefix) for key in self._unanswered)
+
+    async def wait_answered(self, prefix: str) -> None:
+        """Wait until `keys` has each job that was started under such a key."""
+        await self._changes.wait_for(lambda: not self.is_starting(prefix))
 
     async def become(self, program: Program, fds: Sequence[int], numbers: Sequence[int]) -> None:
         """Make a stand-in execute `program`. The stand-in sends no more reports.
@@ -422,6 +432,7 @@ class Launcher:
     def _on_reply(
         self, kind: _Reply, key: str, pid: int, status: int, fds: Sequence[int], usage: bytes
     ) -> None:
+        self._unanswered.discard(key)
         match kind:
             case _Reply.STARTED if pid < 0:
                 self._failed[key] = -pid, bool(status)
@@ -446,6 +457,7 @@ class Launcher:
         self._socket.close()
         self._socket = None
         self._jobs.clear()
+        self._unanswered.clear()
         while self.kept:
             os.close(self.kept.popitem()[1])
         self._changes.notify()

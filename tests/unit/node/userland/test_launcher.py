@@ -264,6 +264,20 @@ def test_what_it_keeps_is_handed_to_the_next_daemon(path: Path) -> None:
     play(path, find)
 
 
+@pytest.mark.parametrize(("name", "keys"), [("true", {"one.1"}), ("/missing", set())])
+def test_a_cancelled_start_is_known_until_its_answer(path: Path, name: str, keys: set[str]) -> None:
+    async def scene(launcher: Launcher) -> None:
+        starting = asyncio.create_task(launcher.start("one.1", Program([name], ENVIRONMENT), []))
+        await asyncio.sleep(0)
+        starting.cancel()
+        assert launcher.is_starting("one.")
+        assert not launcher.is_starting("two.")
+        await launcher.wait_answered("one.")
+        assert launcher.keys == keys
+
+    play(path, scene)
+
+
 def test_stopping_and_going_on_is_told_and_remembered(path: Path) -> None:
     ends = os.pipe()
 
