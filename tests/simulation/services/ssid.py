@@ -82,7 +82,7 @@ class Launcher:
     def __init__(self, world, node, jobs):
         self.kept = {}
         self._world, self._node, self._jobs = world, node, jobs
-        self.keys = set(jobs)
+        self.keys, self._answers = set(jobs), Changes()
         self.is_closed = False
 
     async def wait_connected(self):
@@ -96,6 +96,16 @@ class Launcher:
             self.keys.remove(key)
             del self._jobs[key]
 
+    def is_starting(self, prefix):
+        return any(key.startswith(prefix) for key in self._jobs.keys() - self.keys)
+
+    async def wait_answered(self, prefix):
+        await self._answers.wait_for(lambda: not self.is_starting(prefix))
+
+    def _answer(self, key):
+        self.keys.add(key)
+        self._answers.notify()
+
     async def start(self, key, program, _fds):
         world = self._world
         if self.is_closed:
@@ -104,8 +114,8 @@ class Launcher:
             [mark] = program.limits or [None]
             self._jobs[key] = world.processes.create(self._node, *program.argv, mark)
             world.processes.starts.append((program.argv[1], self._node))
-            delay_s = world.delay()
-            asyncio.get_running_loop().call_later(delay_s, self.keys.add, key)
+            delay_s = world.delay() + world.exec_s
+            asyncio.get_running_loop().call_later(delay_s, self._answer, key)
             await asyncio.sleep(delay_s + 1e-6)
         return self._jobs[key].pid
 

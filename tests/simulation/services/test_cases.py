@@ -105,8 +105,10 @@ def test_an_entry_that_ends_at_once_rests(caplog):
     simulate(play, 0)
 
 
-def test_a_stop_finds_a_command_whose_start_the_launcher_has_not_answered():
+@pytest.mark.parametrize("exec_s", [0, 30])
+def test_a_stop_finds_a_command_whose_start_the_launcher_has_not_answered(exec_s):
     async def play(world):
+        world.exec_s = exec_s
         world.write_inittab("sv:3:respawn:serve a")
         await world.processes.changes.wait_for(lambda: world.processes.living)
         world.write_inittab()
@@ -115,6 +117,14 @@ def test_a_stop_finds_a_command_whose_start_the_launcher_has_not_answered():
 
     for seed in list_seeds(10):
         simulate(play, seed)
+
+
+@simulated
+async def test_a_node_leaves_although_the_launcher_has_not_answered(world):
+    world.exec_s = 1000
+    world.write_inittab("sv:3:respawn:serve a")
+    await world.settle()
+    assert await wait_at_most(10, world.ssids[1].engine.close())
 
 
 @simulated

@@ -51,6 +51,8 @@ class World:
         self.failures, self.ssids, self.units = [], {}, {}
         self.unreadable = set()
         """The units whose files cannot be read the next time."""
+        self.exec_s = 0
+        """How much longer than usual a launcher takes to answer a start."""
         self.can_search = True
         """Whether the nodes can look for a lineage's processes."""
         self.processes = Processes(self.delay, self.failures)

@@ -9,7 +9,6 @@ ssid goes on where the last one was killed.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import dataclasses
 import fcntl
@@ -47,9 +46,6 @@ from ssi.node.process.lineages import Choice, Lineages
 from ssi.node.process.location import Locator
 from ssi.node.userland.launcher import Launcher, Program
 from ssi.node.userland.root import SYSROOT
-
-ANSWER_S = 5.0
-"""How long a cancelled start waits for the launcher, which may itself wait for the root."""
 
 # PIDFD_GET_INFO, since Linux 6.15 with the exit status of a process that has been reaped.
 _PIDFD_GET_INFO = 0xC040FF0B
@@ -182,13 +178,7 @@ class ServiceSupervisor:
         if mark:
             marked = dict(enumerate(self._make_limits(mark))) | dict(limits or {})
             program = dataclasses.replace(program, limits=list(marked.values()))
-        starting = asyncio.create_task(self.launcher.start(key, program, fds))
-        try:
-            return self.identify(await asyncio.shield(starting), key)
-        except asyncio.CancelledError:
-            # The job may run already, and the stop that follows must find it.
-            await wait_at_most(ANSWER_S, asyncio.gather(starting, return_exceptions=True))
-            raise
+        return self.identify(await self.launcher.start(key, program, fds), key)
 
     def _make_limits(self, mark: Mark) -> list[tuple[int, int]]:
         return make_limits(self.launcher.pid, mark)

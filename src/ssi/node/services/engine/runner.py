@@ -140,7 +140,7 @@ class Runner(Standing[R], abc.ABC):
         actions = {
             Phase.WAITING: self._wait_turn,
             Phase.PREPARE: self._prepare,
-            Phase.KILL: self._kill,
+            Phase.KILL: self._kill_all,
             Phase.FINAL: self._clean,
         }
         return await actions[phase]() if phase in actions else None
@@ -178,6 +178,15 @@ class Runner(Standing[R], abc.ABC):
     def take_main(self, process: ServiceProcess) -> dict[str, object]:
         """Return the fields of the run that change with a new main process."""
         return {"main": process}
+
+    async def _kill_all(self) -> Outcome:
+        """A cancelled start may yet become a job. A node that leaves ends all processes anyway."""
+        launcher = self._supervisor.launcher
+        if launcher.is_starting(self._prefix):
+            await self._kill()  # the process may hang before its exec, which the answer awaits
+            answering = launcher.wait_answered(self._prefix)
+            await self._unless(lambda: self._context.is_leaving, answering)
+        return await self._kill()
 
     @abc.abstractmethod
     async def _kill(self) -> Outcome:
