@@ -118,7 +118,9 @@ class Pager(wire.Value):
 
     def signal(self, number: int) -> None:
         if not self.process.ended.is_set():
-            os.killpg(self.process.pid, number)
+            # Init reaps the pager of an earlier ssid.
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.pid, number)
 
 
 class Pagers:

@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import mmap
 import os
+import signal
 import struct
 import subprocess
 import sys
@@ -14,8 +16,10 @@ import pytest
 
 from ssi.node.migration.criu.criu import FOLLOWING, TransferMode
 from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
+from ssi.node.migration.criu.watched import Watched
 from ssi.node.migration.memory.pagers import (
     LEAST,
+    Pager,
     _misses,
     add_following,
     choose_mode,
@@ -89,3 +93,14 @@ def test_a_mapped_file_may_have_any_name(tmp_path: Path) -> None:
     path.write_bytes(b"x")
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ):
         assert not _misses(os.getpid())
+
+
+def test_a_pager_may_be_reaped_before_ssid_notices_its_end():
+    async def play():
+        with subprocess.Popen(["true"], start_new_session=True) as child:  # noqa: ASYNC220
+            pager = Pager(Watched(child.pid), 2, 1000, 0)
+        assert not pager.process.ended.is_set()
+        pager.signal(signal.SIGKILL)
+        await pager.process.ended.wait()
+
+    asyncio.run(play())
