@@ -204,7 +204,10 @@ class Control:
                 claimed = find_joiners(self._state).intersection(nodes)
                 with contextlib.suppress(StartCancelled):
                     own = await supervisor.start(new, leaving)
-                    failed = sorted({*own, *await supervisor.wait_joined(claimed, leaving)})
+                    missing = await supervisor.wait_joined(claimed, leaving)
+                    for node in sorted(missing):
+                        _send_notice(line, f"node{node} did not come up in the earlier start")
+                    failed = sorted({*own, *missing})
         finally:
             supervisor.lines.watchers.remove(report)
             leaving.cancel()
