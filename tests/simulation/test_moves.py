@@ -231,3 +231,19 @@ def test_a_request_about_an_unknown_pid_waits_for_no_later_start():
         table.bodies.apply(later, on_drop)
 
     run(play)
+
+
+@pytest.mark.parametrize("point", ["arrival-called", "arrival-restoring", "arrival-ready"])
+def test_a_parent_hears_that_its_remnant_is_lost_although_ssid_dies(point):
+    async def play(story, nodes):
+        await move(story, PID, 2)
+        child = story.fork(PID)
+        await move(story, PID, 3)
+        set_fault(nodes[2], point)
+        if point == "arrival-ready":
+            set_fault(nodes[3], "departure-ready", "criu")
+        story.move(PID, nodes[2])
+        await check_outcome(story, PID, STAYS, 3, 2)
+        assert story.world.exits[child] == [signal.SIGKILL]
+
+    run(play)

@@ -33,7 +33,7 @@ logger = logging.getLogger(__name__)
 
 RECORD = "record"
 GIVEN_UP = "given-up"
-"""A file beside the images: the ghost or stand-in has been given up for the process."""
+"""A file beside the images: the ghost or stand-in has been given up. Has the PID and the source."""
 
 
 class Stage(enum.IntEnum):
@@ -186,7 +186,7 @@ class Arrival(Progress):
 
     def give_up(self) -> None:
         """Record that the ghost or stand-in is about to be given up."""
-        (self.directory / GIVEN_UP).touch()
+        (self.directory / GIVEN_UP).write_text(f"{self.pid} {self.source}")
         self.given_up = True
 
     def take_back(self) -> None:
@@ -223,6 +223,7 @@ class Arrival(Progress):
         members = [Newcomer(wire.load(Spec, one)) for one in saved["specs"]]
         arrival = cls(calls, directory, saved["source"], members)
         arrival.step = TargetStep.AWAIT_AGAIN
+        arrival.given_up = (directory / GIVEN_UP).exists()
         if saved["criu"]:
             arrival.restorer = calls.watch_again(*saved["criu"])
         if arrival.spec.locks:

@@ -100,10 +100,18 @@ class Arrivals:
                 # The body must end before the process can arrive again.
                 await self._end_body(body)
         for directory in self._unrecorded:
-            if (directory / GIVEN_UP).exists():
-                self._reception.lost.append(directory.name)
             await self._end_helpers(directory.name)
+            if (directory / GIVEN_UP).exists():
+                await self._report_given_up(directory)
             self._criu.remove_directory(directory)
+
+    async def _report_given_up(self, directory: Path) -> None:
+        self._reception.lost.append(directory.name)
+        # The previous ssid may have died before it filled the file.
+        if words := (directory / GIVEN_UP).read_text().split():
+            pid, source = map(int, words)
+            if not self._ghosts.find(pid):  # a remnant that has a record reports its own end
+                await self._family.report_lost(pid, source)
 
     def _add(self, arrival: Arrival) -> None:
         self._reception.add(arrival)
