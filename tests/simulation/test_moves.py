@@ -8,10 +8,13 @@ import signal
 
 import pytest
 
-from simulation.kernel import PID
+from simulation.kernel import PID, ROOT
 from simulation.outcomes import DEATHS, ENDS, HOME, MOVES, POINTS, SOURCE, STAYS, TARGET, WAYS
 from simulation.story import EXITED, Story
 from simulation.world import simulate
+from ssi.node.migration.move.pinning import Pin
+from ssi.node.process.foreign import STARTS_S
+from ssi.node.process.inquiries import Reply
 from ssi.node.process.lifecycle.body import Phase, on_drop
 from ssi.node.process.lifecycle.transit import Transit
 
@@ -247,3 +250,27 @@ def test_a_parent_hears_that_its_remnant_is_lost_although_ssid_dies(point):
         assert story.world.exits[child] == [signal.SIGKILL]
 
     run(play)
+
+
+def test_a_pin_reaches_a_command_whose_ghost_is_stopped_before_it_hears_of_the_start():
+    async def pin(_):
+        return Reply()
+
+    async def play(world):
+        story, nodes = Story(world), world.nodes
+        await story.begin(by_onnode=True)
+        await nodes[2].changes.wait_for(lambda: world.starts)
+        nodes[1].processes[PID].stop()
+        nodes[1].kill_ssid()
+        await asyncio.sleep(10)
+        assert Transit.STARTING in nodes[1].ssid.table.locator.transit_of(PID)
+        for node in nodes.values():
+            node.ssid.ics.serve(Pin.answered_by(node.ssid.table.foreign.pass_on(pin)))
+        for node in nodes.values():
+            request = node.ssid.table.foreign.ask_where(Pin(PID, ROOT, pinned=True))
+            reply = await asyncio.wait_for(node.ssid.spawn(request), STARTS_S + 1)
+            assert (reply.error, reply.node) == (0, 2)
+        nodes[1].processes[PID].resume()
+        await story.finish()
+
+    simulate(play, 0)

@@ -128,7 +128,9 @@ class Foreign:
                 return NOBODY
             if isinstance(request, Signal) and (reply := await self._await_move(request)):
                 return reply
-            node = await self._locator.locate(request.pid, request.WAITS_OUT)
+            # A starting ghost may be stopped, so `_ask_started` waits for it, with a timeout.
+            later = Transit.STARTING if self._locator.is_ghost(request.pid) else Transit.NONE
+            node = await self._locator.locate(request.pid, request.WAITS_OUT & ~later)
             if node != self._locator.node and self._locator.is_ghost(request.pid):
                 try:
                     there = await self._ask_started(request)
