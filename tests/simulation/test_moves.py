@@ -274,3 +274,28 @@ def test_a_pin_reaches_a_command_whose_ghost_is_stopped_before_it_hears_of_the_s
         await story.finish()
 
     simulate(play, 0)
+
+
+def test_a_signal_and_a_kill_do_not_wait_for_the_copy_of_an_unrecorded_arrival():
+    async def play(story, nodes):
+        runs, arrives = story.fork(PID), story.fork(PID)
+        await move(story, runs, 2)
+
+        def delay_end(_):
+            nodes[2].processes[arrives].tracer = story  # its parent hears of no end
+            nodes[2].kill_ssid()
+
+        nodes[2].faults["arrival-restoring"] = delay_end
+        moving = story.move(arrives, nodes[2])
+        await asyncio.sleep(10)
+        story.signal_ghost(runs)
+        await asyncio.sleep(1)
+        assert nodes[2].processes[runs].received
+        story.kill_ghost(runs)
+        await asyncio.sleep(1)
+        assert not story.where(runs)
+        assert not moving.done()
+        nodes[2].processes[arrives].detach()
+        await check_outcome(story, arrives, STAYS, 1, 2)
+
+    run(play)

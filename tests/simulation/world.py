@@ -274,7 +274,7 @@ class Ssid:
         equipment = Equipment(Criu(self), self.barrier, **dict.fromkeys(names, Belongings(self)))
         self.moves = Moves(self.table, equipment, self.ics)
         self.world.random.shuffle(self.table.recovery.on_restart)
-        self.world.random.shuffle(self.table.recovery.chores)
+        self.world.random.shuffle(self.table.move_recovery.chores)
         self.spawn(self._run())
 
     async def _run(self):

@@ -42,6 +42,8 @@ class ProcessTable:
         self.porter = porter
         self.rpc = rpc = Rpc(cluster, ics)
         self.recovery = recovery = Recovery(ics)
+        self.move_recovery = Recovery(ics)
+        """Follows `recovery`. It may wait long for a killed copy, so only moves wait for it."""
         stand_ins = StandIns(rpc, launcher, kernel)
         self.ghosts = ghosts = Ghosts(cluster, ics, porter, rpc, kernel)
         self.bodies = bodies = Bodies(cluster, recovery, rpc, stand_ins, porter, kernel)
@@ -51,12 +53,13 @@ class ProcessTable:
         self.foreign = Foreign(cluster, rpc, launcher, self.locator, ics)
         self.family = Family(rpc, self.locator, ics)
         self._held = Held(self.family, launcher, ics, recovery)
-        recovery.chores.append(porter.wait_ready)  # a process that leaves gets a ghost
+        self.move_recovery.chores.append(porter.wait_ready)  # a process that leaves gets a ghost
 
     async def recover(self) -> None:
         """Return when the previous ssid's records match the processes."""
         await self.locator.stand_ins.connect()
         await self.recovery.announce()
+        await self.move_recovery.announce()
 
     async def find_former(self) -> None:
         """Ask the other nodes which processes they have from an earlier boot of this node."""

@@ -68,12 +68,12 @@ class Arrivals:
         self._barrier = equipment.barrier
         self._pagers = equipment.pagers
         self._standing = Standing(table.locator, equipment)
-        self._reception = Reception(table.rpc, table.recovery, self._settle, self._end)
+        self._reception = Reception(table.rpc, table.move_recovery, self._settle, self._end)
         self._tasks = Tasks()
         self._unrecorded: list[Path] = []
         """The directories of the previous ssid's arrivals that were not ready."""
         self._load()
-        table.recovery.serve(messages.Arrive.answered_by(self._answer_arrive))
+        table.move_recovery.serve(messages.Arrive.answered_by(self._answer_arrive))
 
     @property
     def moves(self) -> set[str]:

@@ -64,7 +64,7 @@ class Departures:
         self._kernel = table.locator.kernel
         self._bodies = table.bodies
         self._family = table.family
-        self._recovery = table.recovery
+        self._recovery = table.move_recovery
         self._criu = equipment.criu
         self._connections = equipment.connections
         self._relays = equipment.relays
@@ -78,8 +78,8 @@ class Departures:
         self._pass_on = table.foreign.pass_on(self._move_once)
         self._tasks = Tasks()
         self._load()
-        table.recovery.chores.append(self._thaw_unrecorded)
-        table.recovery.serve(
+        table.move_recovery.chores.append(self._thaw_unrecorded)
+        table.move_recovery.serve(
             ChildLeft.answered_by(self._answer_child_left),
             messages.AwaitVerdict.answered_by(self._answer_depart_end),
             messages.Runs.answered_by(self._answer_runs),

@@ -19,7 +19,7 @@ class Moves:
         self.dumps = Dumps(table.locator.kernel, equipment)
         self.arrivals = Arrivals(table, equipment)
         self.departures = Departures(table, equipment, self.dumps, ics)
-        table.recovery.chores.append(self._undo_unrecorded)
+        table.move_recovery.chores.append(self._undo_unrecorded)
 
     async def _undo_unrecorded(self) -> None:
         """Undo the moves that the previous ssid had not recorded: each copy, then its sockets."""
