@@ -19,7 +19,10 @@ from ssi.node.process.standins import StandIns
 class Locator:
     """This node's knowledge of where processes are.
 
-    `transit_of` is the only source of a PID's phases, and `locate` the only wait for their end.
+    `transit_of` has all phases of a PID, and a request that names a PID waits them out in `locate`.
+    Ghosts and Bodies wait for their own records, which may have no PID yet. An arrival has its own
+    wait too: all children of its process must be at rest at the same moment.
+
     Each move removes just the phases that it has entered, so a late cleanup disturbs no later move.
     """
 
