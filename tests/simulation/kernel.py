@@ -77,7 +77,7 @@ class Process:
             raise FileExistsError(errno.EEXIST, "the PID is taken")
         self.group, self.session = (parent.group, parent.session) if parent else (self.pid,) * 2
         self.status = self.program = self.tracer = None
-        self.is_stopped = False
+        self.is_stopped = self.was_ghost = False
         self.change = None
         """The last stop or continuation that the parent can see."""
         self.pending, self.received, self.on_end = [], set(), []
@@ -115,6 +115,8 @@ class Process:
         self.status = status
         self.program.close()
         for child in self.children:
+            if self.was_ghost and self.node.is_arriving(self.pid):
+                self.world.untied.add(child.pid)
             child.parent = None
             child.program.on_orphan()
             child._tell_parent()

@@ -187,7 +187,7 @@ class Story:
 
         Its parent then hears of a SIGKILL, and the signals that its ghost had are lost.
         """
-        if pid == PID or not self.world.restarts:
+        if pid == PID or not self.world.restarts or pid not in self.world.untied:
             return False
         is_orphan = not self.where(self.parents[pid])
         return self.world.exits[pid] == [signal.SIGKILL] or (is_orphan and self.world.crashes)

@@ -299,3 +299,15 @@ def test_a_signal_and_a_kill_do_not_wait_for_the_copy_of_an_unrecorded_arrival()
         await check_outcome(story, arrives, STAYS, 1, 2)
 
     run(play)
+
+
+def test_a_mere_restart_of_ssid_excuses_no_false_report_of_a_childs_death():
+    async def play(story, nodes):
+        child = story.fork(PID)
+        await move(story, PID, 2)
+        nodes[1].kill_ssid()
+        nodes[2].processes[child].end()
+        await story.settle()
+
+    with pytest.raises(AssertionError, match="has not heard of exactly the end"):
+        run(play)

@@ -22,6 +22,7 @@ from simulation.kernel import HOME, PID, Kernel, Process, returns, returns_later
 from simulation.launchers import Client, Launcher
 from simulation.network import Ics
 from ssi.common.changes import Changes
+from ssi.node.base.pids import origin_of
 from ssi.node.cluster.state.view import Node as Member
 from ssi.node.cluster.state.view import NodeState, View
 from ssi.node.daemon.applets import onnode
@@ -94,6 +95,8 @@ class World:
         """The wait statuses that its parent has collected, for each PID."""
         self.failures, self.history, self.connections, self.landings = [], [], [], {}
         self.starts = self.crashes = 0
+        self.untied = set()
+        """The children that have lost their home, or their parent's remnant in a failed arrival."""
         self.restarts = set()
         """The nodes whose ssid has died."""
         self._tasks, self._loop = {}, asyncio.get_running_loop()
@@ -184,6 +187,11 @@ class Node:
         """Have a process execute `criu restore`."""
         self.world.spawn(Restored(process, move).run(comes_home=comes_home))
 
+    def is_arriving(self, pid):
+        """Return whether the images of a process have come, and are not cleared away."""
+        moves = (move for move, images in self.images.items() if pid in images)
+        return any((self.directory / "arrivals" / move).exists() for move in moves)
+
     def _start_ssid(self):
         self.world.log(self, "ssid starts")
         self.ssid = Ssid(self)
@@ -224,6 +232,8 @@ class Node:
             self.world.crashes += 1
             for process in self.processes.values():
                 process.status = signal.SIGKILL
+                if origin_of(process.pid) == self.number:
+                    self.world.untied.add(process.pid)
             self.is_up, self.processes = False, {}
             self.kill_ssid()
             self.world.spawn(self._fence())
