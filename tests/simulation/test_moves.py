@@ -311,3 +311,18 @@ def test_a_mere_restart_of_ssid_excuses_no_false_report_of_a_childs_death():
 
     with pytest.raises(AssertionError, match="has not heard of exactly the end"):
         run(play)
+
+
+def test_a_parent_that_comes_home_before_the_news_of_its_childs_end_collects_the_child_once():
+    async def play(story, nodes):
+        child = story.fork(PID)
+        await move(story, child, 2)
+        await move(story, PID, 2)
+        ghost = nodes[1].processes[child]
+        ghost.tracer = story  # the ghost obeys late
+        asyncio.get_running_loop().call_later(1, ghost.detach)
+        story.exit(child)
+        await move(story, PID, 1)
+        assert story.world.exits[child] == [EXITED]
+
+    run(play)

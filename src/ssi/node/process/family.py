@@ -36,6 +36,8 @@ from ssi.node.process.location import Locator
 from ssi.node.process.orders import is_final
 from ssi.node.process.stops import Stops
 
+REAPED_S = 3.0
+
 
 class Child(Record):
     """A child of a process, with the attributes that its placeholder needs."""
@@ -162,6 +164,19 @@ class Family:
             self._ghosts.apply(ghost, life.on_child_left, home, has_children=has_children)
 
     # -- a parent that comes ---------------------------------------------------------------------
+
+    async def wait_collected(self, parent: int, children: Collection[int]) -> None:
+        """Give a parent's ghost time to reap the children that the parent has collected elsewhere.
+
+        The parent would collect them again. `children` are those that the parent still has.
+        """
+        above = self._ghosts.find(parent)
+        if above is None or not above.now.adopted:
+            return
+        ghosts = {one.pid for one in self._ghosts if one.kind is Kind.GHOST}
+        others = set(self._kernel.list_children(parent)) - {*children, *above.now.dropped}
+        if ended := [pid for pid in others if pid in ghosts or self._kernel.is_ending(pid)]:
+            await wait_until(lambda: not any(map(self._kernel.exists, ended)), timeout_s=REAPED_S)
 
     async def expect(self, parent: int, children: Sequence[Child], directory: Path) -> list[Child]:
         """Write the file from which CRIU creates placeholders; return the absent children.

@@ -144,6 +144,7 @@ class Arrivals:
         await self._locks.check(spec.locks)
         self._criu.check_room(pid, arrival.directory)
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
+        await self._family.wait_collected(pid, [*arrival.pids, *(one.pid for one in spec.children)])
         await self._wait_children(pid)
         # CRIU looks at the process in /proc.
         self._locator.begin_arrival(arrival, arrival.pids)
