@@ -14,12 +14,11 @@ import time
 from pathlib import Path
 
 from bench.idle import find_own, read_cpu_s, sum_pss
+from bench.phases import WHOLE, time_recovery
 from bench.rows import report, say
-from bench.setting import NO_WINDOWS, place_of, running
+from bench.setting import NO_WINDOWS, running
 from bench.workshop import time_way
 from ssi.host.capacity import BOOTED_MIB, read_available_mib
-from ssi.host.cluster.client.asking import ask
-from ssi.host.cluster.requests import Remove
 from ssi.host.uml.cpus import TURN_NS
 from ssi.host.uml.process import group_members
 from ssi.testing import wait_until
@@ -27,7 +26,6 @@ from support.clusters import Cluster, run_in_ramdisk
 
 SETTLE_S, IDLE_S, SERVICES_S = 15, 16, 1800
 CALLS = 5
-WRITE = "echo >>size && sync size"
 TURNS_AT = 32
 CALLING = "onall dd if=/dev/zero of=/dev/null count=1000 status=none"
 
@@ -48,11 +46,17 @@ def time_verb(cluster: Cluster, *words: str) -> float:
 def have_services(cluster: Cluster, count: int) -> bool:
     """Return whether each node runs its sshd, and init has run all rc.nodeup."""
     time.sleep(count / 50)  # frequent polls would slow the start
+    system = cluster.try_run(1, "systemctl", "is-system-running").out.strip()
+    if system == "degraded":
+        raise SystemExit(cluster.run(1, "systemctl", "--failed"))
+    nodes = cluster.run(1, "systemctl", "show", "--value", "--property=Nodes", "ssh").strip()
     state = json.loads(run_in_ramdisk(cluster, 2, "cat /run/ssi/state.json").out)["state"]
-    reports = [(one["unit"], one["state"]) for one in state["services"]["reports"]]
-    if failed := [unit for unit, now in reports if now == "failed"]:
-        raise SystemExit(f"these units have failed: {failed}")
-    return reports.count(("ssh.service", "active")) == count and not state["view"]["events"]
+    return (system, nodes) == ("running", f"1-{count}") and not state["view"]["events"]
+
+
+def wait_for_services(cluster: Cluster, count: int) -> None:
+    """Wait for the end of the work that follows a start."""
+    wait_until(lambda: have_services(cluster, count), "all services run", timeout=SERVICES_S)
 
 
 def measure_idle(cluster: Cluster, count: int) -> Figures:
@@ -87,7 +91,7 @@ def measure(cluster: Cluster, count: int) -> Figures:
     start_s = time_verb(cluster, "start", str(count), "-c", number, "--fresh", *NO_WINDOWS)
     began = time.monotonic() - start_s
     say(f"{count} nodes are up after {start_s:.1f} s")
-    wait_until(lambda: have_services(cluster, count), "all services run", timeout=SERVICES_S)
+    wait_for_services(cluster, count)
     figures = {
         ("start, per node", "s"): start_s / count,
         ("start and all services, per node", "s"): (time.monotonic() - began) / count,
@@ -100,11 +104,10 @@ def measure(cluster: Cluster, count: int) -> Figures:
         figures[f"`{command}`", "ms"] = statistics.median(times)
     if count == TURNS_AT:
         report_turns(cluster)
-    time_way(cluster, "/root", ("bash", WRITE), count)  # the victim has the file's lock
-    began = time.monotonic()
-    ask(place_of(cluster), Remove([count]))
-    time_way(cluster, "/root", ("bash", WRITE))
-    figures["crash, until the next write", "s"] = time.monotonic() - began
+    phases = time_recovery(cluster, count)
+    figures[WHOLE, "s"] = whole = sum(phases.values())
+    for phase, seconds in phases.items():
+        report(f"{count} nodes: recovery, {phase}", "s", [seconds], "all phases", [whole])
     if len(cluster.status()) != count - 1:
         raise SystemExit(cluster.ssi("ls"))
     figures["stop", "s"] = time_verb(cluster, "stop", number)
