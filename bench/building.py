@@ -14,9 +14,8 @@ import time
 from pathlib import Path
 
 from bench.rows import is_for_table, report
-from bench.workshop import Way, running_workshop, time_ways
+from bench.workshop import Way, copy_programs, running_workshop, time_ways
 from ssi.common.addresses import NETWORK, PREFIX_LENGTH, node_address
-from support.clusters import Cluster
 
 SOURCES = "/root/lua/src"
 CLEAN = "make -s clean"
@@ -35,7 +34,6 @@ DISTCCD = (
     f"{NETWORK}/{PREFIX_LENGTH}",
 )
 
-COPIED = ("usr", "bin", "lib", "lib64", "etc/ld.so.cache", SOURCES[1:])
 RECURSIVE = "all: odd even\n\t$(MAKE) all\nodd even:\n\tcd ../src && $(MAKE) $($@)\n"
 
 
@@ -63,14 +61,6 @@ def list_ways(objects: list[str]) -> dict[str, Way]:
     }
 
 
-def copy_tools(cluster: Cluster, directory: Path) -> None:
-    """Make `directory` a root in which the host can build."""
-    words = "tar", "-cC/", "--exclude=usr/share", "--exclude=python3*", *COPIED
-    with cluster.start(1, *words) as tar:
-        subprocess.run(["tar", "--no-same-owner", "-xC", directory], stdin=tar.stdout, check=True)
-    (directory / "tmp").mkdir()
-
-
 def time_host(directory: Path) -> float:
     """Return the seconds that `make -j1` takes on the host."""
     inside = ["unshare", "--map-root-user", f"--root={directory}", f"--wd={SOURCES}"]
@@ -90,7 +80,7 @@ def main() -> None:
         objects = [name.removesuffix("c") + "o" for name in names if name.endswith(".c")]
         cluster.write_program(f"{SOURCES}/../recursive", RECURSIVE)
         cluster.run(2, *DISTCCD)
-        copy_tools(cluster, Path(directory))
+        copy_programs(cluster, Path(directory), SOURCES[1:])
         ways, host = list_ways(objects), []
         if is_for_table():
             del ways[NESTED]

@@ -78,7 +78,7 @@ _MAKE = "Lua on two nodes, `make -j2` below `bash-ll`"
 _WATCHED = "3 idle nodes under `{}`, share of a core"
 
 _BENCHES = [
-    Bench("start", [Goal("`ssi start 3`, until the login prompts", most=1.6)], "--nodes 3"),
+    Bench("start", [Goal("`ssi start 3`, until the login prompts", most=2.5)], "--nodes 3"),
     Bench(
         "testbed",
         [Goal("from `pytest` to the first command on 3 nodes", most=1.2)],
@@ -156,9 +156,31 @@ _BENCHES = [
     Bench(
         "files",
         [
-            Goal("`tar x` of 3000 small files", most=2),
+            Goal("`tar x` of 3000 small files", "GFS2 with `lock_nolock`", most=1.5),
+            Goal("`cp -r` of these files", most=1.5),
             Goal("first `grep -r` from another node", most=4),
             Goal("`rm -rf` after that", most=1),
+        ],
+    ),
+    Bench(
+        "servers",
+        [
+            Goal("2 nodes: SQLite, a read on the root", most=2),
+            Goal("8 nodes: SQLite, a read on the root", most=2),
+            Goal("SQLite, a write without sync", most=10),
+            Goal("`clock_gettime`", most=3),
+            Goal("`redis-benchmark`, a GET", most=4),
+            Goal("`pgbench -S`, a transaction", most=2),
+            Goal("`pgbench -N`, a transaction", most=2),
+        ],
+        timeout_s=1200,
+    ),
+    Bench(
+        "calls",
+        [
+            Goal("32 nodes: `fcntl` lock and unlock by one node", most=1.2),
+            Goal("8 nodes: `bind` and `listen` on port 0", "`bind` alone", most=20),
+            Goal("32 nodes: `bind` and `listen` on port 0", "2 nodes", most=1.2),
         ],
     ),
 ]

@@ -8,7 +8,9 @@ to do only that.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 
 from bench.rows import count_rounds, say
 from bench.setting import place_of, running
@@ -45,21 +47,32 @@ Way = tuple[str, str]
 """A shell, and its command."""
 
 
-def _make_root() -> None:
-    say(f"installing {', '.join(PACKAGES)}")
+def keep_root(root: Path, packages: Sequence[str], set_up: str) -> None:
+    """Make `root` with these packages and the shell script `set_up`, unless it exists."""
+    if root.exists():
+        return
+    say(f"installing {', '.join(packages)}")
     with running(1, *MEMORY) as cluster:
-        install_packages(cluster, *PACKAGES)
-        cluster.run(1, "sh", "-ec", FETCH)
+        install_packages(cluster, *packages)
+        cluster.run(1, "sh", "-ec", set_up)
         cluster.ssi("stop", str(cluster.number))
-        ROOT.parent.mkdir(exist_ok=True)
-        copy_disk(place_of(cluster).root, ROOT)
+        root.parent.mkdir(exist_ok=True)
+        copy_disk(place_of(cluster).root, root)
+
+
+def copy_programs(cluster: Cluster, directory: Path, *more: str) -> None:
+    """Make `directory` a root in which the host can run the nodes' programs, with `more` paths."""
+    programs = "usr", "bin", "sbin", "lib", "lib64", "etc/ld.so.cache"
+    words = "tar", "-cC/", *more, "--exclude=usr/share", "--exclude=python3*", *programs
+    with cluster.start(1, *words) as tar:
+        subprocess.run(["tar", "--no-same-owner", "-xC", directory], stdin=tar.stdout, check=True)
+    (directory / "tmp").mkdir()
 
 
 @contextlib.contextmanager
 def running_workshop(*options: str) -> Iterator[Cluster]:
     """Run two nodes that have Lua's sources in /root/lua, and zlib's in /root/zlib."""
-    if not ROOT.exists():
-        _make_root()
+    keep_root(ROOT, PACKAGES, FETCH)
     with running(2, *MEMORY, "-r", str(ROOT), *options) as cluster:
         wait_until(lambda: cluster.try_run(1, "ssh", "node2", "true").status == 0, "sshd listens")
         cluster.run(1, "sleep", str(SETTLE_S))
@@ -92,5 +105,5 @@ def time_ways(
     return took
 
 
-if __name__ == "__main__" and not ROOT.exists():
-    _make_root()
+if __name__ == "__main__":
+    keep_root(ROOT, PACKAGES, FETCH)
