@@ -98,6 +98,7 @@ def test_a_machine_that_stands_still_stays_a_member(machines, number):
         machines[number - 1].stand_still(22)  # corosync's usual timeouts end after 17.6 s
         counts = {node: len(writer.records) for node, writer in writers.items()}
         wait_for_records(writers, more_than=counts, by=10)
+        alpha.run("clreg set stood 1")  # unlike the writers, this needs a ring
         assert alpha.run("cluster") == beta.run("cluster") == "1-2\n"
         alpha.run("pkill -f '^python3 -c'")
         assert not check_records(Nodes(machines), writers, reader=1)
