@@ -16,7 +16,7 @@ from ssi.common.errors import SsiError
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import list_kept, list_running
-from ssi.host.scripts import read_script
+from ssi.host.scripts import read_script_beside
 
 SHELLS = ("bash", "zsh")
 MANUAL = "man"
@@ -115,7 +115,7 @@ def render_script(shell: str) -> str:
     if shell == "bash":
         # shtab's last line completes file names where there is nothing to complete.
         script = script[: script.rindex("complete -o bashdefault")]
-        script += read_script(__file__, "completion.bash")
+        script += read_script_beside(__file__, "completion.bash")
     return script
 
 

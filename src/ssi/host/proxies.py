@@ -9,14 +9,14 @@ from collections.abc import Iterable, Mapping
 
 from ssi.common.wire import Value
 from ssi.host.build.mirrors import read_acquire_options
-from ssi.host.scripts import read_script
+from ssi.host.scripts import read_script_beside
 
 VARIABLES = frozenset({"http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy"})
 OWN = "localhost,127.0.0.1,node1"
 
 LOOPBACK = re.compile(r"(\w+://)?([^/]*@)?(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1])([:/]|$)", re.I)
 
-PROLOGUE = read_script(__file__, "proxies.sh")
+PROLOGUE = read_script_beside(__file__, "proxies.sh")
 """The start of a script that has `Proxies.environment`."""
 
 

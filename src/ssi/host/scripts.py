@@ -6,7 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 
 
-def read_script(module_file: str, name: str) -> str:
+def read_script_beside(module_file: str, name: str) -> str:
     """Return the script `name` without its heading; the text begins with the first empty line."""
     text = Path(module_file).with_name(name).read_text()
     return text[text.index("\n\n") + 1 :]

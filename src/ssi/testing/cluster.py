@@ -25,7 +25,7 @@ from ssi.host.cluster.requests import A, Answered, Discard, Disown, Fault, Remov
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.host.disk import try_lock
 from ssi.host.paths import TOP, cache_dir, state_dir
-from ssi.host.scripts import read_script
+from ssi.host.scripts import read_script_beside
 from ssi.testing.errors import check_status, failing_as, reach_running
 from ssi.testing.job import Job, render_tail
 from ssi.testing.node import Node
@@ -229,7 +229,7 @@ class Cluster:
         from ssi.host.proxies import PROLOGUE, read_proxies  # noqa: PLC0415 - as above
 
         proxies = read_proxies()
-        script = PROLOGUE + read_script(__file__, "install.sh")
+        script = PROLOGUE + read_script_beside(__file__, "install.sh")
         argv = "sh", "-ec", script, "install", *packages
         node = node or self.node(min(self.status()))
         environment = {**proxies.environment, "SSI_PROC": ""}

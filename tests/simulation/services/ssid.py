@@ -16,7 +16,7 @@ from ssi.node.services.engine.runner import DONE
 from ssi.node.services.engine.standing import Context
 from ssi.node.services.init.entries import Entries
 from ssi.node.services.keepalive.placing import place_slots
-from ssi.node.services.keepalive.programs import Programs
+from ssi.node.services.keepalive.programs import Slots
 from ssi.node.services.units.manager import Manager
 from ssi.node.userland.launcher import Program
 
@@ -246,7 +246,7 @@ class Ssid:
             context,
             Entries(context, userland.start_entry),
             Manager(context, ICS, lambda _: userland, lambda *_: no_notices),
-            Programs(context, userland.start_program),
+            Slots(context, userland.start_program),
         )
         self.task = world.spawn(self._run())
 

@@ -9,7 +9,7 @@ import signal
 import pytest
 
 from simulation.services.world import NODES, list_seeds, simulate
-from ssi.node.cluster.state.init import How, Phase, SetLevel, SetShutdown, Shutdown
+from ssi.node.cluster.state.init import How, SetLevel, SetShutdown, Shutdown, ShutdownPhase
 from ssi.node.cluster.state.keepalive import Clear, SetMode
 from ssi.node.cluster.state.services import Verb, are_held
 from ssi.node.cluster.state.slots import Mode, SlotState
@@ -178,7 +178,7 @@ async def play(world):
     await world.settle()
     assert check_once(world) == pids, "a service was restarted without need"
 
-    world.apply(SetShutdown(Shutdown(How.HALT, 1.0, "test", "", Phase.STOPPING)))
+    world.apply(SetShutdown(Shutdown(How.HALT, 1.0, "test", "", ShutdownPhase.STOPPING)))
     await player.restart_ssid()
     await world.settle()
     assert not world.processes.living, "a process outlives the shutdown"

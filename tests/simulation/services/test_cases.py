@@ -10,9 +10,9 @@ import pytest
 
 from simulation.services.world import NODES, list_seeds, simulate
 from ssi.node.base.waiting import wait_at_most
-from ssi.node.cluster.state.init import How, Phase, SetLevel, SetShutdown, Shutdown
+from ssi.node.cluster.state.init import How, SetLevel, SetShutdown, Shutdown, ShutdownPhase
 from ssi.node.cluster.state.keepalive import Clear, Drop, Register
-from ssi.node.cluster.state.program import Program, Spread
+from ssi.node.cluster.state.program import KeptProgram, Spread
 from ssi.node.cluster.state.services import Verb
 from ssi.node.cluster.state.slots import Slot, SlotState
 from ssi.node.cluster.state.view import NodeState
@@ -197,7 +197,7 @@ async def test_a_child_on_another_node_ends_before_the_next_run(world):
 async def test_a_group_goes_together(world):
     names = "head", "hand"
     programs = [
-        Program(name, "serve", (name,), group="body", critical=name == "head", favoured=2)
+        KeptProgram(name, "serve", (name,), group="body", critical=name == "head", favoured=2)
         for name in names
     ]
     world.apply(Register(programs, [Slot(program=name) for name in names]))
@@ -400,7 +400,7 @@ def test_a_program_and_a_hung_ssid_hold_up_no_shutdown(is_alone):
         if is_alone:
             world.set_state(1, NodeState.SHUTDOWN)
         else:
-            world.apply(SetShutdown(Shutdown(How.HALT, 1.0, "test", "", Phase.STOPPING)))
+            world.apply(SetShutdown(Shutdown(How.HALT, 1.0, "test", "", ShutdownPhase.STOPPING)))
         ssid, host = world.ssids[1], SimpleNamespace(on=lambda *_: None, send=lambda _: None)
         driver = SilentDriver(ssid.member, ssid.engine, host, lambda _: ssid.engine.close())
         assert await wait_at_most(STOPPING_S / 2, driver.run())

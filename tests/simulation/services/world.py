@@ -16,8 +16,8 @@ from simulation.services.ssid import Ssid
 from ssi.common.changes import Changes
 from ssi.node.cluster.state.init import SetEntries
 from ssi.node.cluster.state.inittab import parse_inittab
-from ssi.node.cluster.state.keepalive import Keepalive, Load, Register
-from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.keepalive import Keepalive, RecordLoaded, Register
+from ssi.node.cluster.state.program import KeptProgram
 from ssi.node.cluster.state.services import Give, Kind, Links, are_held
 from ssi.node.cluster.state.slots import Slot
 from ssi.node.cluster.state.state import State
@@ -148,7 +148,7 @@ class World:
         self.apply(Give({unit: verb}, {unit: Links(**links)}, self.state.init.level))
 
     def register(self, name, path="serve", **options):
-        self.apply(Register([Program(name, path, (name,), **options)], [Slot(program=name)]))
+        self.apply(Register([KeptProgram(name, path, (name,), **options)], [Slot(program=name)]))
 
     def find_slot(self, name):
         [slot] = (one for one in self.state.keepalive.slots if one.program == name)
@@ -174,7 +174,7 @@ def simulate(play, seed):
         for node in NODES:
             world.boot(node)
         world.write_inittab()
-        world.apply(Load(Keepalive()))
+        world.apply(RecordLoaded(Keepalive()))
         await play(world)
         assert not world.failures, world.failures[0]
 

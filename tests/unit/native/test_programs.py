@@ -23,14 +23,14 @@ from ssi import api
 from ssi.common.errors import TimedOut, UsageError
 from ssi.host.build import compiled, native
 from ssi.host.paths import NATIVE
-from ssi.node.userland.local import Output, Request
+from ssi.node.userland.local import LocalRequest, Output
 from support import children
 from support.local import Serving, SmallCluster, serving
 
 PATIENCE_MS = 1500
 
 
-async def tell(request: Request, output: Output) -> int:
+async def tell(request: LocalRequest, output: Output) -> int:
     """Describe the request."""
     await output.write(f"{request.argv} {request.cwd} {request.umask:o} {request.pid}\n")
     await output.write(repr(request.environment.get("SSI_TEST")))
@@ -38,7 +38,7 @@ async def tell(request: Request, output: Output) -> int:
     return 42
 
 
-async def onall(request: Request, output: Output) -> int:
+async def onall(request: LocalRequest, output: Output) -> int:
     """Echo the input; say which signal came."""
 
     async def echo() -> int:
@@ -59,7 +59,7 @@ async def onall(request: Request, output: Output) -> int:
             task.cancel()
 
 
-async def checkpoint(request: Request, output: Output) -> int:
+async def checkpoint(request: LocalRequest, output: Output) -> int:
     """Have the caller write a file, and another one in a directory that is not there."""
     results = []
     for words in (f"open {request.argv[1]}", "keep", f"open {request.argv[1]}/deeper"):
@@ -71,7 +71,7 @@ async def checkpoint(request: Request, output: Output) -> int:
     return 0
 
 
-async def restart(request: Request, output: Output) -> int:
+async def restart(request: LocalRequest, output: Output) -> int:
     """Have the caller send a file, and say how long it is."""
     output.order(f"open {request.argv[1]}".encode())
     size = 0
@@ -214,7 +214,7 @@ def test_a_signal_is_relayed_while_nobody_reads_the_output(
 ) -> None:
     ended = asyncio.Event()
 
-    async def pour(request: Request, output: Output) -> int:
+    async def pour(request: LocalRequest, output: Output) -> int:
         async def write() -> None:
             while True:
                 await output.write(b"x" * 10_000)
@@ -323,7 +323,7 @@ def test_a_daemon_that_ends_is_asked_again_for_what_changes_nothing(
 ) -> None:
     asked = threading.Event()
 
-    async def never(_request: Request, _output: Output) -> int:
+    async def never(_request: LocalRequest, _output: Output) -> int:
         asked.set()
         await asyncio.sleep(600)
         return 0

@@ -153,7 +153,7 @@ class Ghosts(Driver[Ghost]):
             return None
         return ghost
 
-    async def attend(self, ghost: Cell[Ghost], request: local.Request, output: Output) -> None:
+    async def attend(self, ghost: Cell[Ghost], request: local.LocalRequest, output: Output) -> None:
         """Receive a ghost's reports until the ghost has ended."""
         self._outputs[ghost] = output
         try:

@@ -112,7 +112,7 @@ class Inbox:
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Request:
+class LocalRequest:
     """A request, and the caller's credentials."""
 
     argv: tuple[str, ...]
@@ -212,7 +212,7 @@ class Output:
             await self._line.drain()
 
 
-Applet = Callable[[Request, Output], Awaitable[int]]
+Applet = Callable[[LocalRequest, Output], Awaitable[int]]
 
 
 class _Shares:
@@ -304,7 +304,7 @@ class LocalServer:
                 self._complaints.add(_name(peer), f"no request within {REQUEST_S} s")
                 return
             call = caller.call.result()
-            request = Request(
+            request = LocalRequest(
                 call.argv,
                 call.environment,
                 call.cwd,
@@ -330,7 +330,7 @@ class LocalServer:
         finally:
             caller.close()
 
-    async def _run(self, request: Request, output: Output) -> int:
+    async def _run(self, request: LocalRequest, output: Output) -> int:
         """Run the applet; return its status."""
         name = request.name
         applet = self._applets.get(name)

@@ -70,7 +70,7 @@ def split_request(request: bytes) -> tuple[bytes, list[Piece]]:
 
 @contextlib.asynccontextmanager
 async def encoding(
-    request: local.Request, argv: Sequence[str]
+    request: local.LocalRequest, argv: Sequence[str]
 ) -> AsyncIterator[tuple[bytes, list[Piece]]]:
     """Yield the caller's command in pieces, for the time of its start; raises OSError, SsiError.
 
@@ -90,7 +90,7 @@ async def encoding(
             rest.clear()
 
 
-def _read_rest(request: local.Request) -> frames.Packed:
+def _read_rest(request: local.LocalRequest) -> frames.Packed:
     """Return the arguments and variables that an abridged request lacks."""
 
     def read(name: str) -> bytes:

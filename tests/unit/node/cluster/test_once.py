@@ -13,7 +13,7 @@ from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import find_start
 from ssi.node.process.lineages import Choice, SignalLineage
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor, SignalMain
-from ssi.node.services.units.notices import Notice, Notices
+from ssi.node.services.units.notices import Notice, NotifySocket
 from support import children
 from support.ics import TIMEOUT_S, running
 
@@ -65,5 +65,7 @@ def test_a_lineage_gets_a_repeated_signal_once_and_is_named_each_time(counter, m
 
 def test_a_unit_gets_a_repeated_notice_once():
     take, values = AsyncMock(), {"RELOADING": "1"}
-    asyncio.run(send_two_twice(lambda ics: Notices(Mock(), ics, take), lambda: Notice(7, values)))
+    asyncio.run(
+        send_two_twice(lambda ics: NotifySocket(Mock(), ics, take), lambda: Notice(7, values))
+    )
     assert [call.args[0].values for call in take.await_args_list] == [values] * 2

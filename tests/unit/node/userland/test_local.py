@@ -22,30 +22,30 @@ from ssi.common.frames import Given, Reply
 from ssi.node.base.listening import open_listener
 from ssi.node.base.peer import read_peer
 from ssi.node.userland import local
-from ssi.node.userland.local import Inbox, LocalServer, Output, Request
+from ssi.node.userland.local import Inbox, LocalRequest, LocalServer, Output
 from support.local import Serving, read_answer, read_frame, serving
 
 
-async def tell(request: Request, output: Output) -> int:
+async def tell(request: LocalRequest, output: Output) -> int:
     """Describe the request."""
     await output.write(f"{request.argv} {request.environment} {request.cwd} {request.umask:o}\n")
     await output.error(f"{request.pid} {request.uid} {request.gid} {request.groups}\n")
     return 3
 
 
-async def echo(request: Request, output: Output) -> int:
+async def echo(request: LocalRequest, output: Output) -> int:
     """Echo the input, until its end."""
     while given := await request.inbox.receive_input():
         await output.write(given)
     return 0
 
 
-async def fail(_request: Request, _output: Output) -> int:
+async def fail(_request: LocalRequest, _output: Output) -> int:
     """Fail as expected."""
     raise NodeLost("node2 was lost", hint="look for it")
 
 
-async def stumble(_request: Request, _output: Output) -> int:
+async def stumble(_request: LocalRequest, _output: Output) -> int:
     """Fail unexpectedly."""
     raise ValueError("a bug")
 
@@ -114,7 +114,7 @@ def test_input_goes_through_as_credit_allows(running: Serving) -> None:
 
 
 def test_a_signal_arrives(running: Serving) -> None:
-    async def pause(request: Request, _output: Output) -> int:
+    async def pause(request: LocalRequest, _output: Output) -> int:
         return 128 + await request.inbox.receive_signal()
 
     running.server.serve("pause", pause)
@@ -191,7 +191,7 @@ def test_more_input_than_credit_is_refused() -> None:
 def test_who_does_not_read_is_waited_for(tmp_path: Path) -> None:
     written = 0
 
-    async def pour(_request: Request, output: Output) -> int:
+    async def pour(_request: LocalRequest, output: Output) -> int:
         nonlocal written
         while written < 8_000_000:
             await output.write(b"x" * 100_000)
@@ -209,7 +209,7 @@ def test_who_does_not_read_is_waited_for(tmp_path: Path) -> None:
 def test_the_task_of_who_has_gone_is_cancelled(tmp_path: Path) -> None:
     ended = asyncio.Event()
 
-    async def wait(_request: Request, _output: Output) -> int:
+    async def wait(_request: LocalRequest, _output: Output) -> int:
         try:
             await asyncio.sleep(600)
         finally:

@@ -21,7 +21,7 @@ class How(enum.StrEnum):
     REBOOT = "reboot"
 
 
-class Phase(enum.StrEnum):
+class ShutdownPhase(enum.StrEnum):
     """How far a shutdown is."""
 
     PLANNED = "planned"
@@ -38,7 +38,7 @@ class Shutdown(Record):
     time: float
     by: str
     text: str
-    phase: Phase
+    phase: ShutdownPhase
 
 
 class Mark(Record):
@@ -64,7 +64,7 @@ class Init(Record):
     @property
     def is_going_down(self) -> bool:
         """Whether a shutdown has begun, and is no longer only planned."""
-        return self.shutdown is not None and self.shutdown.phase is not Phase.PLANNED
+        return self.shutdown is not None and self.shutdown.phase is not ShutdownPhase.PLANNED
 
     def mark_for(self, entry: Entry, node: int, boot: str) -> Mark:
         """Return the mark that says `entry` has been run, on `node` in its life `boot`."""
@@ -142,10 +142,10 @@ class SetShutdown(Operation[Init], kind="shutdown"):
 class SetPhase(Operation[Init], kind="phase"):
     """Advance the shutdown."""
 
-    phase: Phase
+    phase: ShutdownPhase
 
     def apply(self, now: Init, _: View) -> Init:
-        order = list(Phase)
+        order = list(ShutdownPhase)
         if not now.shutdown or order.index(self.phase) <= order.index(now.shutdown.phase):
             return now
         shutdown = dataclasses.replace(now.shutdown, phase=self.phase)

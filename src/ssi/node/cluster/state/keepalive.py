@@ -11,7 +11,7 @@ from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.operation import Operation, Positive
-from ssi.node.cluster.state.program import Program, Spread
+from ssi.node.cluster.state.program import KeptProgram, Spread
 from ssi.node.cluster.state.slots import ENDS, MAX_SLOTS, UNKNOWN, Mode, Slot, SlotState
 from ssi.node.cluster.state.view import NodeState, View
 
@@ -23,7 +23,7 @@ class Keepalive(Record):
 
     mode: Mode = Mode.ON
     most: SlotCount = MAX_SLOTS
-    programs: Mapping[str, Program] = dataclasses.field(default_factory=dict)
+    programs: Mapping[str, KeptProgram] = dataclasses.field(default_factory=dict)
     """The programs by their names."""
     slots: tuple[Slot, ...] = ()
     runs: Natural = 0
@@ -32,7 +32,7 @@ class Keepalive(Record):
     saved: Natural = 0
     """The revision that is on the root."""
 
-    def program_of(self, slot: Slot) -> Program:
+    def program_of(self, slot: Slot) -> KeptProgram:
         """Return the program of `slot`."""
         return self.programs[slot.program]
 
@@ -98,7 +98,7 @@ def _find_held(now: Keepalive, run: int) -> Slot | None:
     return slot if slot and slot.boot else None
 
 
-class Load(Operation[Keepalive], kind="load"):
+class RecordLoaded(Operation[Keepalive], kind="load"):
     """The init node has read the registrations of the cluster's last life."""
 
     stored: Keepalive
@@ -114,7 +114,7 @@ class Register(Operation[Keepalive], kind="register"):
 
     STORES = True
 
-    programs: Sequence[Program]
+    programs: Sequence[KeptProgram]
     slots: Sequence[Slot]
 
     def apply(self, now: Keepalive, _: View) -> Keepalive:
@@ -297,7 +297,7 @@ class Limit(Operation[Keepalive], kind="limit"):
         return dataclasses.replace(now, most=self.most, revision=now.revision + 1)
 
 
-class Saved(Operation[Keepalive], kind="saved"):
+class RecordSaved(Operation[Keepalive], kind="saved"):
     """The init node has written a revision to the root."""
 
     revision: Positive
@@ -319,7 +319,7 @@ def _end_mates(now: Keepalive, slot: Slot, view: View) -> Keepalive:
     return now.order(numbers, view, state, idle)
 
 
-def _judge(slot: Slot, program: Program, status: int, time: float) -> Slot:
+def _judge(slot: Slot, program: KeptProgram, status: int, time: float) -> Slot:
     """Return the slot after an unrequested end of its program."""
     anew = not slot.errors or time - slot.first_died > program.probation_s
     errors = 1 if anew else slot.errors + 1

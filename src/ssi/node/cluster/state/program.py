@@ -38,7 +38,7 @@ class Spread(enum.StrEnum):
     """One instance is on each node that the program may run on."""
 
 
-class Program(Record):
+class KeptProgram(Record):
     """One registration."""
 
     name: str

@@ -14,7 +14,7 @@ from ssi.common.nodes import MAX_NODE, parse_node
 from ssi.node.cluster.state.view import Transition, View
 from ssi.node.daemon.applets.command import Invocation, applet
 from ssi.node.daemon.applets.query import change_state
-from ssi.node.userland.local import Request
+from ssi.node.userland.local import LocalRequest
 
 MAX_DIGITS = 19
 """As many digits as surely fit into 64 bits."""
@@ -51,7 +51,7 @@ def _of_node(view: View, node: int) -> list[tuple[str, object]]:
     ]
 
 
-def _take_args(request: Request, *names: str) -> tuple[str, ...]:
+def _take_args(request: LocalRequest, *names: str) -> tuple[str, ...]:
     """Return the arguments behind the applet's name: as many as there are `names`."""
     args = request.argv[1:]
     if len(args) != len(names):

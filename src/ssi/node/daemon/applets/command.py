@@ -22,7 +22,7 @@ from ssi.node.cluster.state.view import View
 from ssi.node.migration.space import ProcessSpace
 from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.leveller.service import Leveller
-from ssi.node.userland.local import LocalServer, Output, Request
+from ssi.node.userland.local import LocalRequest, LocalServer, Output
 
 COMMIT_S = 10.0
 """How long an applet waits for a change of the replicated state."""
@@ -38,7 +38,7 @@ class Invocation:
     space: ProcessSpace
     leveller: Leveller
     supervisor: ServiceSupervisor
-    request: Request
+    request: LocalRequest
     output: Output
     options: argparse.Namespace
 
@@ -120,11 +120,11 @@ def command(
 
 
 def serve_applets(
-    server: LocalServer, invoke: Callable[[Request, Output, argparse.Namespace], Invocation]
+    server: LocalServer, invoke: Callable[[LocalRequest, Output, argparse.Namespace], Invocation]
 ) -> None:
     """Register all applets with `server`."""
 
-    async def run(request: Request, output: Output) -> int:
+    async def run(request: LocalRequest, output: Output) -> int:
         options = argparse.Namespace()
         try:
             if request.name in PARSERS:

@@ -10,7 +10,7 @@ import time
 
 from ssi.common.errors import SsiError, TimedOut, UsageError
 from ssi.common.nodes import parse_node
-from ssi.node.cluster.state.init import How, Phase, SetLevel, SetShutdown, Shutdown
+from ssi.node.cluster.state.init import How, SetLevel, SetShutdown, Shutdown, ShutdownPhase
 from ssi.node.cluster.state.inittab import LEVELS
 from ssi.node.cluster.state.view import NodeState, View
 from ssi.node.daemon.applets.command import (
@@ -111,7 +111,7 @@ async def _go_down(call: Invocation) -> int:
 
 async def _plan(call: Invocation, how: str, moment: float, text: str) -> None:
     by = f"user {call.request.uid} on node{call.cluster.node}"
-    shutdown = Shutdown(How(how), moment, by, text[:MAX_TEXT], Phase.PLANNED)
+    shutdown = Shutdown(How(how), moment, by, text[:MAX_TEXT], ShutdownPhase.PLANNED)
     await call.cluster.commit(SetShutdown(shutdown), timeout_s=COMMIT_S)
 
 

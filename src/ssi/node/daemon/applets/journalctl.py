@@ -16,7 +16,7 @@ from ssi.common.textfile import make_printable
 from ssi.node.daemon.applets.command import Invocation, Parser, applet
 from ssi.node.services.units import journal
 from ssi.node.services.units.catalog import Catalog, complete_name
-from ssi.node.services.units.journal import Line
+from ssi.node.services.units.journal import JournalLine
 from ssi.node.services.units.syntax import parse_span
 from ssi.node.services.units.timers import read_zone
 from ssi.node.services.units.unit import Unit
@@ -47,13 +47,13 @@ async def read_journal(
     units: Sequence[Unit],
     *,
     last: int,
-    is_wanted: Callable[[Line], bool] = lambda _: True,
-) -> list[Line]:
+    is_wanted: Callable[[JournalLine], bool] = lambda _: True,
+) -> list[JournalLine]:
     """Return the last new lines of `units`, or of all programs."""
     names = {unit.name for unit in units}
     tags = {tag for unit in units for tag in journal.list_tags(unit)}
 
-    def read() -> list[Line]:
+    def read() -> list[JournalLine]:
         lines = journal.read_lines(seen, [*names, *tags] or [""])
         chosen = (
             one
@@ -152,7 +152,7 @@ async def _journalctl(call: Invocation) -> int:
         began = min(one.time for one in call.view.transitions)
         since = max(since, dt.datetime.fromtimestamp(int(began), zone))
 
-    def is_wanted(line: Line) -> bool:
+    def is_wanted(line: JournalLine) -> bool:
         is_tagged = line.tag in (options.identifier or [line.tag])
         return is_tagged and line.level <= options.priority and since <= line.time <= until
 

@@ -17,7 +17,7 @@ from ssi.node.cluster.ics.ics import Ics, Stream
 from ssi.node.daemon.applets.command import Invocation, Parser, command
 from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, Outcome, Reader
 from ssi.node.process.confinement import find_for_start
-from ssi.node.userland.local import Request
+from ssi.node.userland.local import LocalRequest
 from ssi.node.userland.runner import (
     STDIN_WINDOW,
     FromCommand,
@@ -89,13 +89,13 @@ class _Run:
             await self._stream.send(part)
 
 
-async def _relay_signals(request: Request, runs: Sequence[_Run]) -> None:
+async def _relay_signals(request: LocalRequest, runs: Sequence[_Run]) -> None:
     while True:
         signal = await request.inbox.receive_signal()
         await _send_all(runs, ToCommand(signal=signal))
 
 
-async def _relay_input(request: Request, runs: Sequence[_Run]) -> None:
+async def _relay_input(request: LocalRequest, runs: Sequence[_Run]) -> None:
     data = b"-"
     while data:
         data = await request.inbox.receive_input()

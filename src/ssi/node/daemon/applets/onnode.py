@@ -28,7 +28,7 @@ from ssi.node.process.orders import Hello, Order, Report, pack_order, parse_hell
 from ssi.node.process.pins import pin_process
 from ssi.node.process.wiring import ProcessTable
 from ssi.node.services.leveller.service import Leveller
-from ssi.node.userland.local import Output, Request
+from ssi.node.userland.local import LocalRequest, Output
 from ssi.node.userland.runner import NOT_EXECUTABLE, NOT_FOUND, Piece, encoding
 
 logger = logging.getLogger(__name__)
@@ -69,14 +69,14 @@ class Onnode:
         self._porter = table.porter
         self._kernel = table.locator.kernel
 
-    async def run(self, request: Request, output: Output, options: argparse.Namespace) -> int:
+    async def run(self, request: LocalRequest, output: Output, options: argparse.Namespace) -> int:
         """Make the caller the ghost of its command."""
         command = options.command[1:] if options.command[:1] == ["--"] else options.command
         if not command:
             raise UsageError("no command is given", hint=f"{request.name} --help")
         return await self._run(request, output, options, command)
 
-    async def place(self, request: Request, output: Output) -> int:
+    async def place(self, request: LocalRequest, output: Output) -> int:
         """Start a program that a process below bash-ll executes on the node that serves it best."""
         if len(request.argv) < 4 or not re.fullmatch("[0-9]{1,20}", request.argv[1]):
             raise UsageError("place INODE PATH WORD...: native/lib/levelled.c calls this applet")
@@ -91,7 +91,7 @@ class Onnode:
             return _begin_here(request, output, program, pin=False)
 
     async def _run(
-        self, request: Request, output: Output, options: argparse.Namespace, command: list[str]
+        self, request: LocalRequest, output: Output, options: argparse.Namespace, command: list[str]
     ) -> int:
         kind, _, _, data = parse_report(await request.inbox.receive_report())
         if kind != Report.HELLO:
@@ -158,7 +158,7 @@ class Onnode:
     async def _start(
         self,
         ghost: Cell[Ghost],
-        request: Request,
+        request: LocalRequest,
         pieces: tuple[bytes, list[Piece]],
         fields: Sequence[str],
         hello: Hello,
@@ -242,7 +242,7 @@ def _find_differences(start: StartBody, status: Mapping[str, list[str]]) -> Iter
             yield f"descriptor {one.fd} would change its kind"
 
 
-def _begin_here(request: Request, output: Output, command: list[str], *, pin: bool) -> int:
+def _begin_here(request: LocalRequest, output: Output, command: list[str], *, pin: bool) -> int:
     """Make the caller execute its command, which is the last words of its own argv."""
     if pin:
         pin_process(request.pid)

@@ -20,7 +20,7 @@ from ssi.node.daemon.applets.migrate import write_obstacles
 from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.saved import Source
 from ssi.node.migration.checkpoint.saves import Taken
-from ssi.node.userland.local import Output, Request
+from ssi.node.userland.local import LocalRequest, Output
 
 PIECE = 2**20
 _RESULT = struct.Struct("<I")
@@ -97,14 +97,14 @@ async def _write(taken: Taken, output: Output) -> None:
                 await output.write(data)
 
 
-async def _order(request: Request, output: Output, words: str) -> None:
+async def _order(request: LocalRequest, output: Output, words: str) -> None:
     """Order the caller to act on its file; on failure the caller itself prints the reason."""
     output.order(os.fsencode(words))
     if failure := await _receive_result(request):
         raise SsiError(f"{words}: {os.strerror(failure)}")
 
 
-async def _receive_result(request: Request) -> int:
+async def _receive_result(request: LocalRequest) -> int:
     report = await request.inbox.receive_report()
     if len(report) != _RESULT.size:
         raise ProtocolError(f"a report of {len(report)} bytes")
@@ -112,6 +112,6 @@ async def _receive_result(request: Request) -> int:
     return failure if failure == 0 or failure in errno.errorcode else errno.EIO
 
 
-def _caller(request: Request) -> Caller:
+def _caller(request: LocalRequest) -> Caller:
     """Return the caller, with its credentials at the time of the request."""
     return Caller(request.pid, (request.uid,) * 3, (request.gid,) * 3, request.groups)

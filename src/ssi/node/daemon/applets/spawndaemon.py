@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.node.cluster.state.keepalive import Clear, Keepalive, Limit
-from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.program import KeptProgram
 from ssi.node.cluster.state.slots import MAX_SLOTS, Mode, Slot, SlotState
 from ssi.node.cluster.state.view import View
 from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
@@ -123,7 +123,7 @@ async def _register(call: Invocation) -> None:
         await call.output.write(f"slot {number}\n")
 
 
-async def _adopt(call: Invocation, program: Program, pid: int, view: View) -> Slot:
+async def _adopt(call: Invocation, program: KeptProgram, pid: int, view: View) -> Slot:
     """Return the slot of a process that runs already."""
     node = await call.space.foreign.find(pid)
     if node is None:

@@ -21,7 +21,7 @@ from ssi.node.services.units import orders, plan
 from ssi.node.services.units.catalog import Catalog, complete_name, is_reached
 from ssi.node.services.units.checks import HONOURED
 from ssi.node.services.units.manager import ControlUnit, ShowUnit
-from ssi.node.services.units.showing import Picture, format_span, format_table, format_time
+from ssi.node.services.units.showing import UnitPicture, format_span, format_table, format_time
 from ssi.node.services.units.syntax import parse_signal
 from ssi.node.services.units.timers import read_zone
 from ssi.node.services.units.unit import Unit
@@ -108,7 +108,7 @@ def _list_nodes(call: Invocation, name: str, *states: Active) -> list[int]:
 
 async def _look(
     call: Invocation, units: Sequence[Unit], *, processes: bool = False
-) -> list[Picture]:
+) -> list[UnitPicture]:
     def read() -> tuple[list[str], object]:
         catalog = Catalog()
         return [catalog.describe_file(unit) for unit in units], read_zone()
@@ -121,7 +121,7 @@ async def _look(
         )
     )
     return [
-        Picture(unit, {node: one for node, one in shown.items() if one}, file_state, zone)  # type: ignore[arg-type]
+        UnitPicture(unit, {node: one for node, one in shown.items() if one}, file_state, zone)  # type: ignore[arg-type]
         for unit, shown, file_state in zip(units, answers, file_states, strict=True)
     ]
 

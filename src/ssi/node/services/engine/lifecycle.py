@@ -16,7 +16,7 @@ from dataclasses import replace
 
 from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.services import Active, Order, Verb
-from ssi.node.services.engine.rules import Command, Rules
+from ssi.node.services.engine.rules import ExecLine, Rules
 
 SUCCESS, SKIPPED, TIMEOUT, WATCHDOG = "success", "exec-condition", "timeout", "watchdog"
 
@@ -153,7 +153,7 @@ class Status(Record):
         return Active.ACTIVE if self.phase in UP else Active.ACTIVATING
 
 
-def find_command(rules: Rules, status: Status) -> Command | None:
+def find_command(rules: Rules, status: Status) -> ExecLine | None:
     """Return the command that the present phase runs."""
     commands = rules.commands.get(COMMANDS[status.phase], ()) if status.phase in COMMANDS else ()
     return commands[status.index] if status.index < len(commands) else None

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Set
 from ssi.common.wire import Value
 
 
-class Command(Value):
+class ExecLine(Value):
     """A command line of ExecStart= or its kin."""
 
     flags: str
@@ -35,7 +35,7 @@ class Restart(Value):
 class Rules(Value):
     """One service's rules. The names and words are systemd's."""
 
-    commands: Mapping[str, tuple[Command, ...]]
+    commands: Mapping[str, tuple[ExecLine, ...]]
     """By the name of the setting, such as ExecStart."""
     restart: Restart = Restart()
     type: str = "simple"

@@ -102,7 +102,7 @@ class Feed:
             name = read_record(f"/proc/{pid}/comm").strip()
         self._cluster.propose(RecordMove(pid, name, former, self._cluster.node, time.time()))
 
-    async def _run(self, request: local.Request, output: Output) -> int:
+    async def _run(self, request: local.LocalRequest, output: Output) -> int:
         """Write a line after each event, and each EVERY_S, until the reader goes."""
         if request.argv[1:] not in {("events",), ("samples",)}:
             raise UsageError("api-feed events|samples")

@@ -27,7 +27,7 @@ from ssi.node.services.engine.lifecycle import (
     Status,
     to_shell_status,
 )
-from ssi.node.services.engine.rules import Command, Restart, Rules
+from ssi.node.services.engine.rules import ExecLine, Restart, Rules
 from ssi.node.services.engine.runner import DONE, Outcome, Runner
 from ssi.node.services.engine.standing import Context
 from ssi.node.services.init import plan
@@ -50,7 +50,7 @@ class EntryRunner(Runner[EntryRun]):
     def __init__(self, context: Context, run: EntryRun, start: StartEntry) -> None:
         entry = run.task.entry
         restart = RESPAWN if run.task.respawns else Restart()
-        rules = Rules({"ExecStart": (Command("", (entry.command,)),)}, restart)
+        rules = Rules({"ExecStart": (ExecLine("", (entry.command,)),)}, restart)
         super().__init__(context, run, entry.id, plan.lineage_of(entry.id), rules)
         self._start = start
 

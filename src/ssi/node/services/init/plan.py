@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from ssi.common.wire import Record
 from ssi.node.base.marks import number_lineage
-from ssi.node.cluster.state.init import Mark, Phase
+from ssi.node.cluster.state.init import Mark, ShutdownPhase
 from ssi.node.cluster.state.inittab import BEFORE, IN_LEVEL, WAITED, Entry
 from ssi.node.cluster.state.services import Kind, Order, are_held
 from ssi.node.cluster.state.state import State
@@ -63,7 +63,7 @@ def _in_order(state: State) -> list[Entry]:
     """Return the entries in the order in which they run, without entries of other runlevels."""
     init = state.init
     if init.shutdown and init.is_going_down:
-        stopping = init.shutdown.phase is Phase.STOPPING and not are_held(
+        stopping = init.shutdown.phase is ShutdownPhase.STOPPING and not are_held(
             state.services, state.view, kind=Kind.UNIT
         )
         return [entry for entry in init.entries if stopping and entry.action == "shutdown"]

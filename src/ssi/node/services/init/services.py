@@ -16,7 +16,7 @@ from ssi.node.services.init.events import follow_events, follow_keys
 from ssi.node.services.init.inittab import begin
 from ssi.node.services.init.jobs import Jobs
 from ssi.node.services.keepalive.placing import place_slots
-from ssi.node.services.keepalive.programs import Programs
+from ssi.node.services.keepalive.programs import Slots
 from ssi.node.services.keepalive.record import keep_record
 from ssi.node.services.units.manager import Manager
 
@@ -33,7 +33,7 @@ class InitServices:
         self._units = Manager(context, ics)
         self._jobs = Jobs(cluster, supervisor, console)
         entries = Entries(context, self._jobs.start_entry)
-        self.engine = Engine(context, entries, self._units, Programs(context))
+        self.engine = Engine(context, entries, self._units, Slots(context))
 
     async def run(self) -> None:
         """Serve until cancelled; running jobs survive the cancellation."""

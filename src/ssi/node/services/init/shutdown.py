@@ -17,7 +17,7 @@ from ssi.common.addresses import node_name
 from ssi.common.hostmessages import LeaveCluster, PhaseReached
 from ssi.node.base.hostline import HostLine
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.init import How, Phase, SetPhase, SetShutdown, Shutdown
+from ssi.node.cluster.state.init import How, SetPhase, SetShutdown, Shutdown, ShutdownPhase
 from ssi.node.cluster.state.services import Kind, are_held
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.services.engine.engine import Engine
@@ -46,7 +46,7 @@ def next_warning(planned_s: float, now_s: float) -> float:
     return min(planned_s - before for before in WARNINGS_S if planned_s - before > now_s)
 
 
-def describe(shutdown: Shutdown, now_s: float) -> str:
+def render_warning(shutdown: Shutdown, now_s: float) -> str:
     """Return the warning that all users get."""
     left_s = shutdown.time - now_s
     when = (
@@ -81,7 +81,9 @@ class ShutdownDriver:
             for task in following:
                 task.cancel()
         shutdown = self._shutdown
-        await self._leave(shutdown.how if shutdown and self._phase is Phase.LEAVING else "poweroff")
+        await self._leave(
+            shutdown.how if shutdown and self._phase is ShutdownPhase.LEAVING else "poweroff"
+        )
 
     # -- following the replicated state ------------------------------------------------------------
 
@@ -90,7 +92,7 @@ class ShutdownDriver:
         return self._cluster.state.init.shutdown
 
     @property
-    def _phase(self) -> Phase | None:
+    def _phase(self) -> ShutdownPhase | None:
         return self._shutdown.phase if self._shutdown else None
 
     @property
@@ -99,7 +101,7 @@ class ShutdownDriver:
 
     def _leaves(self) -> bool:
         """Whether the replicated state says that this node leaves now."""
-        return self._state is NodeState.GOINGDOWN or self._phase is Phase.LEAVING
+        return self._state is NodeState.GOINGDOWN or self._phase is ShutdownPhase.LEAVING
 
     async def _follow(self) -> None:
         """Take the steps that are the init node's to take; return when this node is to leave."""
@@ -110,22 +112,24 @@ class ShutdownDriver:
                 await self._shut_down_alone()
             elif shutdown is None or self._cluster.state.view.init_node != self._cluster.node:
                 await changes.wait()
-            elif shutdown.phase is Phase.PLANNED:
+            elif shutdown.phase is ShutdownPhase.PLANNED:
                 if await self._wait_time(shutdown):
-                    await self._enter_phase(Phase.STOPPING)
+                    await self._enter_phase(ShutdownPhase.STOPPING)
             else:
                 self._host.send(PhaseReached("stopping"))
                 await self._wait_stopped(self._have_all_stopped)
-                await self._enter_phase(Phase.LEAVING)
+                await self._enter_phase(ShutdownPhase.LEAVING)
 
     async def _wait_time(self, shutdown: Shutdown) -> bool:
         """Wait until `shutdown` is due; False if the shutdown was cancelled or changed."""
         changes, left_s = self._cluster.changes, max(0.0, shutdown.time - time.time())
         return not await changes.wait_within(left_s, lambda: self._shutdown != shutdown)
 
-    async def _enter_phase(self, phase: Phase) -> None:
+    async def _enter_phase(self, phase: ShutdownPhase) -> None:
         self._cluster.propose(SetPhase(phase))
-        await self._cluster.changes.wait_for(lambda: self._phase in {phase, Phase.LEAVING, None})
+        await self._cluster.changes.wait_for(
+            lambda: self._phase in {phase, ShutdownPhase.LEAVING, None}
+        )
 
     async def _shut_down_alone(self) -> None:
         """This node alone is shut down: its services end first; until then there is a way back."""
@@ -145,7 +149,7 @@ class ShutdownDriver:
     def _have_all_stopped(self) -> bool:
         """Whether units have ended on all nodes, and entries for a shutdown have run."""
         state = self._cluster.state
-        if self._phase is not Phase.STOPPING:
+        if self._phase is not ShutdownPhase.STOPPING:
             return True
         return (
             self._engine.is_idle(Kind.ENTRY)
@@ -163,7 +167,7 @@ class ShutdownDriver:
         """Carry out the host's stop request; return when this node has to leave by itself."""
         await self._asked.wait()
         if not self._cluster.state.init.is_going_down:
-            shutdown = Shutdown(How.POWEROFF, time.time(), "the host", "", Phase.STOPPING)
+            shutdown = Shutdown(How.POWEROFF, time.time(), "the host", "", ShutdownPhase.STOPPING)
             self._cluster.propose(SetShutdown(shutdown))
         changes, agree_s = self._cluster.changes, AGREE_S + self._cluster.patience_s
         if not await changes.wait_within(agree_s, lambda: self._cluster.state.init.is_going_down):
@@ -190,7 +194,7 @@ class ShutdownDriver:
 
         while is_same():
             now_s = time.time()
-            self._wall(describe(shutdown, now_s))
+            self._wall(render_warning(shutdown, now_s))
             pause_s = next_warning(shutdown.time, now_s) - now_s if shutdown.time > now_s else None
             await self._cluster.changes.wait_within(pause_s, lambda: not is_same())
 

@@ -17,23 +17,23 @@ from typing import Any
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import split_lines
 from ssi.common.wire import Value
-from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.program import KeptProgram
 
 LOGS = "/var/log/keepalive"
 
 
-class Member(Value):
+class GroupMember(Value):
     """A program of a group."""
 
     file: str
     critical: bool
 
 
-class Group(Value):
+class ProgramGroup(Value):
     """A group's file."""
 
     name: str
-    members: tuple[Member, ...]
+    members: tuple[GroupMember, ...]
 
 
 def _parse_seconds(text: str) -> float:
@@ -87,7 +87,7 @@ _FIELDS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     "respawn_time": ("respawn_s", _parse_seconds),
     "log": ("log", _parse_path),
 }
-"""By the key in the file: the field of Program, and its parser."""
+"""By the key in the file: the field of KeptProgram, and its parser."""
 
 KEYS = tuple(_FIELDS)
 
@@ -104,7 +104,9 @@ def _check_plain(value: str) -> None:
         )
 
 
-def parse_config(text: str, check: Callable[[str, str], None] = lambda *_: None) -> Program | Group:
+def parse_config(
+    text: str, check: Callable[[str, str], None] = lambda *_: None
+) -> KeptProgram | ProgramGroup:
     """Return the program or group in a file; the program has no name yet. Raises UsageError.
 
     `check` gets each key and its value, and raises SsiError if the value names nothing.
@@ -137,27 +139,27 @@ def parse_config(text: str, check: Callable[[str, str], None] = lambda *_: None)
     return _make_program(values)
 
 
-def _parse_member(value: str) -> Member:
+def _parse_member(value: str) -> GroupMember:
     match _parse_args(value):
         case (file,):
-            return Member(file, critical=False)
+            return GroupMember(file, critical=False)
         case (file, "critical"):
-            return Member(file, critical=True)
+            return GroupMember(file, critical=True)
     raise UsageError(f"{value!r:.80} is no member", hint="member = FILE [critical]")
 
 
-def _make_group(values: Mapping[str, Any], members: tuple[Member, ...]) -> Group:
+def _make_group(values: Mapping[str, Any], members: tuple[GroupMember, ...]) -> ProgramGroup:
     if values.keys() != {"name"}:
         raise UsageError(
             "a group has a name and members, and nothing else", hint="a program's file has no name"
         )
     if not members:
         raise UsageError("the group has no member")
-    return Group(values["name"], members)
+    return ProgramGroup(values["name"], members)
 
 
-def _make_program(values: dict[str, Any]) -> Program:
+def _make_program(values: dict[str, Any]) -> KeptProgram:
     if "path" not in values:
         raise UsageError("the file names no program", hint="path = /usr/sbin/...")
     values.setdefault("log", f"{LOGS}/{values['path'].rpartition('/')[2]}.log")
-    return Program("", **values)
+    return KeptProgram("", **values)

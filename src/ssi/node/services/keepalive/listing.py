@@ -7,7 +7,7 @@ import shlex
 
 from ssi.common.wire import Message
 from ssi.node.cluster.state.keepalive import Keepalive
-from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.program import KeptProgram
 from ssi.node.cluster.state.slots import ENDS, Slot, SlotState
 from ssi.node.cluster.state.view import View
 
@@ -41,7 +41,7 @@ def list_rows(keepalive: Keepalive, view: View) -> list[tuple[object, ...]]:
     return rows
 
 
-def dump_slot(slot: Slot, program: Program, view: View) -> Message:
+def dump_slot(slot: Slot, program: KeptProgram, view: View) -> Message:
     """Return all that is known of an instance."""
     held = slot.is_held(view)
     return {

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from ssi.node.base.marks import number_lineage
 from ssi.node.cluster.state.keepalive import Ended, Grow, Keepalive, Place
 from ssi.node.cluster.state.operation import Operation
-from ssi.node.cluster.state.program import Policy, Program, Spread
+from ssi.node.cluster.state.program import KeptProgram, Policy, Spread
 from ssi.node.cluster.state.services import Order
 from ssi.node.cluster.state.slots import ENDS, Mode, Slot, SlotState
 from ssi.node.cluster.state.state import State
@@ -150,7 +150,9 @@ def choose_node(
     )
 
 
-def _list_candidates(keepalive: Keepalive, slot: Slot, program: Program, view: View) -> list[int]:
+def _list_candidates(
+    keepalive: Keepalive, slot: Slot, program: KeptProgram, view: View
+) -> list[int]:
     """Return the members that the slot's program may run on."""
     taken = set()
     if program.spread is not Spread.FREE:

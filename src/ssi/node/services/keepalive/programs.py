@@ -20,7 +20,7 @@ from ssi.node.base.marks import Mark
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.state.keepalive import Ended, Moved, Started
 from ssi.node.cluster.state.operation import Operation
-from ssi.node.cluster.state.program import Program, Spread
+from ssi.node.cluster.state.program import KeptProgram, Spread
 from ssi.node.cluster.state.services import Kind, Order
 from ssi.node.cluster.state.slots import UNKNOWN, Slot, SlotState
 from ssi.node.cluster.state.state import State
@@ -35,7 +35,7 @@ from ssi.node.services.engine.lifecycle import (
     Status,
     to_shell_status,
 )
-from ssi.node.services.engine.rules import Command, Rules
+from ssi.node.services.engine.rules import ExecLine, Rules
 from ssi.node.services.engine.runner import DONE, Outcome, Runner
 from ssi.node.services.engine.standing import Context, Run
 from ssi.node.services.keepalive import plan
@@ -51,7 +51,7 @@ DAEMONIZES_S = 60.0
 SETTLES_S = 0.5
 """A process counts as the daemon after this time: daemonizing creates intermediate processes."""
 
-StartProgram = Callable[[ServiceSupervisor, str, Program, Mark], Awaitable[ServiceProcess]]
+StartProgram = Callable[[ServiceSupervisor, str, KeptProgram, Mark], Awaitable[ServiceProcess]]
 
 
 class SlotRun(Run):
@@ -59,7 +59,7 @@ class SlotRun(Run):
 
     slot: Slot
     """The slot as it was given to this node."""
-    program: Program
+    program: KeptProgram
     state: SlotState = SlotState.OK
     started: float = 0.0
     exit_status: int | None = None
@@ -75,7 +75,7 @@ class SlotRunner(Runner[SlotRun]):
 
     def __init__(self, context: Context, run: SlotRun, start: StartProgram) -> None:
         program = run.program
-        rules = Rules({"ExecStart": (Command("", (program.path, *program.args)),)})
+        rules = Rules({"ExecStart": (ExecLine("", (program.path, *program.args)),)})
         super().__init__(context, run, plan.name_of(run.slot), plan.lineage_of(run.slot), rules)
         self._start = start
         self._choice = Choice(self.lineage, program.floats)
@@ -200,7 +200,7 @@ class SlotRunner(Runner[SlotRun]):
         self.apply_with(fields, lifecycle.on_main_ended, code)
 
 
-class Programs(FrontEnd[SlotRunner]):
+class Slots(FrontEnd[SlotRunner]):
     """The slots that the init node has given to this node."""
 
     KIND = Kind.SLOT

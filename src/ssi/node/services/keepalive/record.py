@@ -16,7 +16,7 @@ from ssi.common.wire import Message
 from ssi.node.base.smallfiles import read_bytes
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.keepalive import Keepalive, Load, Saved
+from ssi.node.cluster.state.keepalive import Keepalive, RecordLoaded, RecordSaved
 from ssi.node.cluster.state.slots import Mode
 from ssi.node.userland.root import SYSROOT
 
@@ -92,9 +92,9 @@ async def keep_record(cluster: Cluster) -> None:
 
 async def _serve(cluster: Cluster, keepalive: Keepalive) -> None:
     if not keepalive.revision:
-        cluster.propose(Load(await by_own_thread(_read)))
+        cluster.propose(RecordLoaded(await by_own_thread(_read)))
         await cluster.changes.wait_for(lambda: bool(cluster.state.keepalive.revision))
         return
     await by_own_thread(lambda: _write(keepalive))
-    cluster.propose(Saved(keepalive.revision))
+    cluster.propose(RecordSaved(keepalive.revision))
     await cluster.changes.wait_for(lambda: cluster.state.keepalive.saved >= keepalive.revision)

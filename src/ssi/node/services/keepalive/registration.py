@@ -21,22 +21,22 @@ from ssi.common.textfile import decode_text
 from ssi.node.base.smallfiles import read_bytes
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.state.keepalive import Keepalive
-from ssi.node.cluster.state.program import EVERYWHERE, MAX_TEXT, NEVER, Policy, Program, Spread
+from ssi.node.cluster.state.program import EVERYWHERE, MAX_TEXT, NEVER, KeptProgram, Policy, Spread
 from ssi.node.cluster.state.slots import MAX_SLOTS, Slot
-from ssi.node.services.keepalive.config import Group, parse_config
+from ssi.node.services.keepalive.config import ProgramGroup, parse_config
 from ssi.node.userland.accounts import find_account
-from ssi.node.userland.local import Request
+from ssi.node.userland.local import LocalRequest
 
 TIMEOUT_S = 10.0
 
 
 async def read_programs(
-    request: Request, file: str, options: argparse.Namespace
-) -> tuple[Program, ...]:
+    request: LocalRequest, file: str, options: argparse.Namespace
+) -> tuple[KeptProgram, ...]:
     """Return the programs in the caller's `file`, with `options` applied; raises SsiError."""
     changes = _parse_options(options)
 
-    def read() -> tuple[Program, ...]:
+    def read() -> tuple[KeptProgram, ...]:
         # Use the caller's root directory, which differs from ssid's.
         root = Path(f"/proc/{request.pid}/root")
         programs = _read_file(root, posixpath.join(request.cwd, file), options)
@@ -67,7 +67,7 @@ def _check_value(root: Path, file: str, key: str, value: str) -> None:
             find_account("0", value, root)
 
 
-def _read_config(root: Path, path: str) -> Program | Group:
+def _read_config(root: Path, path: str) -> KeptProgram | ProgramGroup:
     try:
         text = decode_text(read_bytes(root / path.lstrip("/")))
         return parse_config(text, functools.partial(_check_value, root, path))
@@ -77,9 +77,9 @@ def _read_config(root: Path, path: str) -> Program | Group:
         raise type(error)(f"{path}: {error}", hint=error.hint) from None
 
 
-def _read_file(root: Path, path: str, options: argparse.Namespace) -> tuple[Program, ...]:
+def _read_file(root: Path, path: str, options: argparse.Namespace) -> tuple[KeptProgram, ...]:
     config = _read_config(root, path)
-    if isinstance(config, Program):
+    if isinstance(config, KeptProgram):
         return (dataclasses.replace(config, name=secrets.token_hex(4)),)
     if options.n or options.o or options.R or options.c:
         raise UsageError(f"{path}: -n, -o, -c and -R are for a program, and this is a group")
@@ -87,7 +87,7 @@ def _read_file(root: Path, path: str, options: argparse.Namespace) -> tuple[Prog
     for member in config.members:
         file = posixpath.join(posixpath.dirname(path), member.file)
         program = _read_config(root, file)
-        if not isinstance(program, Program):
+        if not isinstance(program, KeptProgram):
             raise UsageError(f"{file}: a group is no member of a group")
         programs.append(
             dataclasses.replace(
@@ -97,7 +97,7 @@ def _read_file(root: Path, path: str, options: argparse.Namespace) -> tuple[Prog
     return tuple(programs)
 
 
-def _check_size(program: Program) -> None:
+def _check_size(program: KeptProgram) -> None:
     if sum(map(len, (program.path, program.log, *program.args))) > MAX_TEXT // 2:
         raise SsiError(
             f"{program.path}: path and arguments have over {MAX_TEXT // 2} characters",
@@ -144,7 +144,7 @@ def _parse_statuses(args: Sequence[str]) -> dict[str, int]:
     return statuses
 
 
-def check_new(programs: Sequence[Program], options: argparse.Namespace, now: Keepalive) -> None:
+def check_new(programs: Sequence[KeptProgram], options: argparse.Namespace, now: Keepalive) -> None:
     """Raise SsiError if one of the programs is registered already."""
     groups = {program.group for program in now.programs.values()}
     for program in programs:
@@ -162,7 +162,7 @@ def check_new(programs: Sequence[Program], options: argparse.Namespace, now: Kee
             )
 
 
-def list_slots(programs: Sequence[Program], options: argparse.Namespace) -> list[Slot]:
+def list_slots(programs: Sequence[KeptProgram], options: argparse.Namespace) -> list[Slot]:
     """Return the slots of programs that are to be started."""
     text = options.n or "1"
     times = int(text) if re.fullmatch(r"\d{1,3}", text) else 0

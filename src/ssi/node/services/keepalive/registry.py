@@ -9,7 +9,7 @@ from ssi.common.errors import SsiError, TimedOut
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.keepalive import Drop, Keepalive, Register, SetMode
 from ssi.node.cluster.state.operation import Operation
-from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.program import KeptProgram
 from ssi.node.cluster.state.slots import ENDS, Mode, Slot, SlotState
 from ssi.node.services.keepalive.record import FILE
 
@@ -36,7 +36,9 @@ class Registry:
         await self._wait_for(lambda now: bool(now.revision), f"/{FILE} has not been read")
         return self.now
 
-    async def register(self, programs: Sequence[Program], slots: Sequence[Slot]) -> tuple[int, ...]:
+    async def register(
+        self, programs: Sequence[KeptProgram], slots: Sequence[Slot]
+    ) -> tuple[int, ...]:
         """Register programs with an instance for each of `slots`; return their numbers."""
         now = await self.wait_read()
         if len(now.slots) + len(slots) > now.most:

@@ -10,13 +10,13 @@ from pathlib import Path
 from ssi.common.tools import PATH
 from ssi.node.base.marks import Mark
 from ssi.node.base.waiting import by_own_thread
-from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.program import KeptProgram
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.userland.accounts import Account, find_account
-from ssi.node.userland.launcher import Program as Start
+from ssi.node.userland.launcher import Program
 
 
-def _prepare(program: Program, root: Path) -> tuple[Account, io.FileIO, io.FileIO]:
+def _prepare(program: KeptProgram, root: Path) -> tuple[Account, io.FileIO, io.FileIO]:
     """Return the program's account, /dev/null and its log. Files close if nobody takes them."""
     account = find_account(program.user, program.as_group, root)
     path = root / program.log.lstrip("/")
@@ -26,7 +26,7 @@ def _prepare(program: Program, root: Path) -> tuple[Account, io.FileIO, io.FileI
 
 
 async def start_program(
-    supervisor: ServiceSupervisor, key: str, program: Program, mark: Mark
+    supervisor: ServiceSupervisor, key: str, program: KeptProgram, mark: Mark
 ) -> ServiceProcess:
     """Start the program, unless a job has that key already; raises OSError, SsiError."""
     await supervisor.launcher.wait_connected()
@@ -44,7 +44,7 @@ async def start_program(
         "LOGNAME": account.user,
         "SSI_NODE": str(mark.node),
     }
-    start = Start(
+    start = Program(
         [program.path, *program.args],
         environment,
         uid=account.uid,

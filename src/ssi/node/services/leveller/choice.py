@@ -122,7 +122,7 @@ class Job(Record):
         return MOVE_S + self.memory_mib / MOVED_MIB_S
 
 
-class Move(Value):
+class ChosenMove(Value):
     """A move that the leveller has chosen."""
 
     job: Job
@@ -142,10 +142,10 @@ def estimate_gain(job: Job, here: Load, there: Load) -> float:
     return rest_s * (here.cost - with_it.cost) - job.price_s
 
 
-def choose_move(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> Move | None:
+def choose_move(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> ChosenMove | None:
     """Return the move that gains most, if there is one."""
     moves = [
-        Move(job, node, estimate_gain(job, here, there))
+        ChosenMove(job, node, estimate_gain(job, here, there))
         for job in jobs
         if job.is_rested and job.wanted >= BUSY
         for node, there in others.items()
@@ -155,7 +155,7 @@ def choose_move(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> 
     return best if best and best.gain_s > 0 else None
 
 
-def choose_relief(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> Move | None:
+def choose_relief(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> ChosenMove | None:
     """Return a move from a node that is short of memory to the node with most free memory.
 
     The smallest process that frees enough memory moves, or else the largest process.
@@ -167,9 +167,9 @@ def choose_relief(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -
     lacking = SCARCE * here.memory_mib - here.free_mib
     enough = [job for job in fitting if job.memory_mib >= lacking]
     if enough:
-        return Move(min(enough, key=lambda job: job.memory_mib), node, 0.0)
+        return ChosenMove(min(enough, key=lambda job: job.memory_mib), node, 0.0)
     if fitting:
-        return Move(max(fitting, key=lambda job: job.memory_mib), node, 0.0)
+        return ChosenMove(max(fitting, key=lambda job: job.memory_mib), node, 0.0)
     return None
 
 

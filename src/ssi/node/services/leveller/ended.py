@@ -36,7 +36,7 @@ def _is_helper(pid: int) -> bool:
     return has_flag(pid, PF_KTHREAD)
 
 
-class Ended(Record):
+class Stranded(Record):
     """A process that could not move."""
 
     node: int
@@ -51,7 +51,7 @@ class Ended(Record):
 class Ending(Request[None], kind="level-ending"):
     """A leaving node names some of its processes."""
 
-    processes: Sequence[Ended]
+    processes: Sequence[Stranded]
 
 
 class Endings:
@@ -59,7 +59,7 @@ class Endings:
 
     def __init__(self, ics: Ics, rpc: Rpc) -> None:
         self._rpc = rpc
-        self._known: dict[int, dict[int, Ended]] = {}
+        self._known: dict[int, dict[int, Stranded]] = {}
         ics.serve(Ending.answered_by(self._answer_ending))
 
     async def announce(self, pids: Iterable[int], reasons: Mapping[int, str]) -> None:
@@ -70,7 +70,7 @@ class Endings:
                 name = Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
                 reason = make_printable(reasons.get(pid, "it began too late")[:MAX_REASON])
                 if state_of(pid) != "Z" and not _is_helper(pid):
-                    ended.append(Ended(self._rpc.node, pid, make_printable(name), reason))
+                    ended.append(Stranded(self._rpc.node, pid, make_printable(name), reason))
                     logger.warning("%s", ended[-1])
         parts = (Ending(ended[at : at + AT_ONCE]) for at in range(0, len(ended), AT_ONCE))
         sent = asyncio.gather(*(self._rpc.ask_all(self._rpc.others, part) for part in parts))
@@ -79,6 +79,6 @@ class Endings:
     async def _answer_ending(self, request: Ending, call: Call) -> None:
         self._known.setdefault(call.node, {}).update((one.pid, one) for one in request.processes)
 
-    def take(self, node: int) -> list[Ended]:
+    def take(self, node: int) -> list[Stranded]:
         """Return and forget the processes that `node` has named."""
         return list(self._known.pop(node, {}).values())

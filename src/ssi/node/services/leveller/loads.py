@@ -29,7 +29,7 @@ SETTLES_S = 1.5
 """A node's measurement includes a process this long after the process was sent there."""
 
 
-class Expected(Record):
+class SentProcess(Record):
     """A process that was sent to a node, which may not have seen it yet."""
 
     sent_s: float
@@ -58,7 +58,7 @@ class Loads:
         self._cluster = cluster
         self._ics = ics
         self._gossip = Gossip(cluster.node)
-        self._expected: list[Expected] = []
+        self._expected: list[SentProcess] = []
         ics.serve(SpreadLoads.answered_by(self._on_loads))
 
     @property
@@ -90,7 +90,7 @@ class Loads:
 
     def expect(self, node: int, wanted: float, pid: int | None = None) -> None:
         """Count a process sent to `node` until that node can have seen it, or the process ends."""
-        self._expected.append(Expected(time.monotonic(), node, wanted, pid))
+        self._expected.append(SentProcess(time.monotonic(), node, wanted, pid))
 
     def forget(self, pid: int) -> None:
         """Count a process no longer, because it has ended."""

@@ -36,7 +36,7 @@ def explain_move(cause: Cause, source: int, here: Load, there: Load) -> str:
             return f"node{source} was leaving the cluster"
 
 
-class Standing(Value):
+class Stayer(Value):
     """The facts about a process that stays."""
 
     node: int
@@ -52,7 +52,7 @@ def explain_obstacles(obstacles: list[str]) -> str:
     return f"the process cannot move: {'; '.join(obstacles)}"
 
 
-def explain_stay(standing: Standing, loads: Mapping[int, Load]) -> str:
+def explain_stay(standing: Stayer, loads: Mapping[int, Load]) -> str:
     """Return why the leveller leaves a process on its node."""
     if not standing.is_on:
         return "the load leveller is off here (`loadlevel` shows and changes that)"

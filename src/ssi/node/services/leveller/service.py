@@ -35,7 +35,7 @@ from ssi.node.migration.space import ProcessSpace
 from ssi.node.process.inquiries import Inquiry, Reply
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.services.leveller import choice
-from ssi.node.services.leveller.choice import Job, Load, Move
+from ssi.node.services.leveller.choice import ChosenMove, Job, Load
 from ssi.node.services.leveller.ended import Endings
 from ssi.node.services.leveller.loads import Loads
 from ssi.node.services.leveller.measuring import count_runnable, describe
@@ -49,7 +49,7 @@ from ssi.node.services.leveller.placing import (
 from ssi.node.services.leveller.programs import find_local
 from ssi.node.services.leveller.reasons import (
     Cause,
-    Standing,
+    Stayer,
     explain_move,
     explain_obstacles,
     explain_stay,
@@ -81,7 +81,7 @@ PREPARE_S = 5.0
 ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
 
 
-class Newcomer(Value):
+class LevelledProcess(Value):
     """A process that a leveller has sent here."""
 
     time_s: float
@@ -130,7 +130,7 @@ class Leveller:
         self._registered = Registered()
         self._measured = asyncio.Event()
         self._tasks = Tasks()
-        self._arrivals: dict[int, Newcomer] = {}
+        self._arrivals: dict[int, LevelledProcess] = {}
         self._not_before: dict[int, float] = {}
         """Until when a process is not tried again."""
         ics.serve(
@@ -242,7 +242,7 @@ class Leveller:
         process = self.loads.meter.processes[pid]
         return describe(process, time.monotonic(), arrival.time_s if arrival else None)
 
-    def _leaves_parent(self, move: Move) -> bool:
+    def _leaves_parent(self, move: ChosenMove) -> bool:
         """Return whether a process would go to the node that has its parent's ghost.
 
         That node can have no stand-in for the parent, so the process would get another parent,
@@ -304,7 +304,7 @@ class Leveller:
 
     # -- moves -----------------------------------------------------------------------------------
 
-    async def _try(self, move: Move, here: Load, cause: Cause) -> bool:
+    async def _try(self, move: ChosenMove, here: Load, cause: Cause) -> bool:
         """Offer a process to a node, and move it there; return whether the process has left."""
         job, node = move.job, move.node
         welcome, load = await self._ics.ask(node, OfferProcess(job, here, cause), timeout_s=ASK_S)
@@ -341,7 +341,7 @@ class Leveller:
         if len(self._arrivals) >= REMEMBERED:
             for gone in [one for one in self._arrivals if not Path(f"/proc/{one}").exists()]:
                 del self._arrivals[gone]
-        self._arrivals[pid] = Newcomer(time.monotonic(), is_subject, why)
+        self._arrivals[pid] = LevelledProcess(time.monotonic(), is_subject, why)
 
     async def empty(self) -> None:
         """Move all movable processes away before this node leaves, unless all nodes leave."""
@@ -406,7 +406,7 @@ class Leveller:
             try:
                 if found := await self._space.obstacles.find(pid):
                     return found[0]
-                if await self._try(Move(job, node, 0.0), here, Cause.LEAVING):
+                if await self._try(ChosenMove(job, node, 0.0), here, Cause.LEAVING):
                     break
             except ProcessLookupError:
                 break
@@ -437,8 +437,8 @@ class Leveller:
         setting = find_setting(self._cluster)
         return {node: one for node, one in loads.items() if setting.includes(node)}
 
-    async def _find_standing(self, pid: int) -> Standing:
-        return Standing(
+    async def _find_standing(self, pid: int) -> Stayer:
+        return Stayer(
             self._cluster.node,
             find_setting(self._cluster).includes(self._cluster.node),
             await self._is_subject(pid),

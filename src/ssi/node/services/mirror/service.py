@@ -20,7 +20,7 @@ from ssi.node.base.power import give_up
 from ssi.node.base.settings import Settings
 from ssi.node.base.waiting import by_own_thread, wait_at_most
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.init import Phase
+from ssi.node.cluster.state.init import ShutdownPhase
 from ssi.node.cluster.state.mirror import Mirror, MountRoot, Offer, SetWhole, find_living
 from ssi.node.cluster.state.view import View
 from ssi.node.services.mirror import array, nvme
@@ -135,7 +135,7 @@ class MirroredDisk(root.Disk):
         if not self._own:
             return
         shutdown = self._cluster.state.init.shutdown
-        all_leave = shutdown and shutdown.phase is Phase.LEAVING
+        all_leave = shutdown and shutdown.phase is ShutdownPhase.LEAVING
         if all_leave:
             await changes.wait_for(lambda: self._mirror.users.isdisjoint(find_living(self._view)))
         self._steps["lead"].cancel()

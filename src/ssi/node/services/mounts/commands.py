@@ -180,7 +180,7 @@ class MountCommands:
         errors += fold_errors({node: list(found.values()) for node, found in answers.items()})
         return MountOutcome(FAILED if errors else 0, errors)
 
-    async def _mount_line(self, line: fstab.Line) -> MountOutcome:
+    async def _mount_line(self, line: fstab.FstabLine) -> MountOutcome:
         target = line.mount.target
         if shared := await self._service.find_shared(line):
             await self._mount_shared(shared)
@@ -195,7 +195,7 @@ class MountCommands:
         whose = "each node has its own" if len(up) > 1 else "no other node has this mount"
         return MountOutcome(0, [f"{target} is mounted on node {fold_nodes(up)}; {whose}"])
 
-    async def _is_cluster_disk(self, line: fstab.Line) -> bool:
+    async def _is_cluster_disk(self, line: fstab.FstabLine) -> bool:
         with contextlib.suppress(SsiError):  # the disk may be another node's
             return bool(await self._local.identify(line.mount))
         return False

@@ -37,7 +37,7 @@ BUILT_IN = frozenset(
 _TAG = re.compile("(PART)?(UUID|LABEL)=|ID=")
 
 
-class Line(Value):
+class FstabLine(Value):
     """A mount, and the nodes that its option node= names, in their order."""
 
     mount: Mount
@@ -51,7 +51,7 @@ def unescape(field: str) -> str:
     return re.sub(r"\\([0-3][0-7]{2})", lambda found: chr(int(found[1], 8)), field)
 
 
-def make_line(source: str, target: str, kind: str, options: str) -> Line:
+def make_line(source: str, target: str, kind: str, options: str) -> FstabLine:
     """Return a line, with OpenSSI's options taken out of the mount; raises UsageError."""
     if max(map(len, (source, target, kind, options))) > MAX_TEXT:
         raise UsageError(f"a path or the options have more than {MAX_TEXT} characters")
@@ -66,10 +66,10 @@ def make_line(source: str, target: str, kind: str, options: str) -> Line:
             raise UsageError("colons separate the nodes of node=, as in node=1:3")
         elif option not in {"", "chard", "csoft"}:
             kept.append(option)
-    return Line(Mount(source, target, kind, ",".join(kept) or "defaults"), nodes)
+    return FstabLine(Mount(source, target, kind, ",".join(kept) or "defaults"), nodes)
 
 
-def _parse_line(fields: list[str]) -> Line:
+def _parse_line(fields: list[str]) -> FstabLine:
     if not 3 <= len(fields) <= 6 or not all(field.isdigit() for field in fields[4:]):
         raise UsageError("expected SOURCE TARGET TYPE OPTIONS [DUMP [PASS]]")
     source, target, kind, options = map(unescape, [*fields, ""][:4])
@@ -83,7 +83,7 @@ def _parse_line(fields: list[str]) -> Line:
     return dataclasses.replace(line, checks=any(field.strip("0") for field in fields[5:]))
 
 
-def parse_fstab(text: str) -> tuple[list[Line], list[str]]:
+def parse_fstab(text: str) -> tuple[list[FstabLine], list[str]]:
     """Return the lines without those of built-in mounts, and an error for each bad line."""
     lines, errors = [], []
     for number, row in enumerate(text.splitlines(), 1):
@@ -118,7 +118,7 @@ def is_disk(mount: Mount) -> bool:
     return has_blocks and not is_bind(mount) and not mount.kind.startswith("fuse.")
 
 
-def choose_nodes(line: Line, *, is_cluster_disk: bool = False) -> tuple[int, ...]:
+def choose_nodes(line: FstabLine, *, is_cluster_disk: bool = False) -> tuple[int, ...]:
     """Return the nodes that may mount a line for themselves; raises UsageError.
 
     Two kernels that mount one disk destroy its file system, unless they lock through the DLM.
@@ -135,7 +135,7 @@ def choose_nodes(line: Line, *, is_cluster_disk: bool = False) -> tuple[int, ...
     return EVERY_NODE
 
 
-def fails_over(line: Line, *, is_cluster_disk: bool = False) -> bool:
+def fails_over(line: FstabLine, *, is_cluster_disk: bool = False) -> bool:
     """Return whether one of a line's nodes mounts the disk, and the next one after its death."""
     is_own = is_disk(line.mount) and line.mount.kind != "swap" and not is_cluster_disk
     return is_own and len(line.nodes) > 1 and line.nodes != EVERY_NODE

@@ -48,7 +48,7 @@ class Follow(Request[Mapping[str, str]], kind="mounts-follow"):
 class MountOwn(Request[Sequence[str]], kind="mounts-own"):
     """Asks a node to mount lines for itself, if they name that node; the answer has the errors."""
 
-    lines: Sequence[fstab.Line]
+    lines: Sequence[fstab.FstabLine]
 
 
 class FindUser(Request[int], kind="mounts-user"):
@@ -57,7 +57,7 @@ class FindUser(Request[int], kind="mounts-user"):
     target: str
 
 
-async def read_fstab() -> tuple[list[fstab.Line], list[str]]:
+async def read_fstab() -> tuple[list[fstab.FstabLine], list[str]]:
     """Return the lines of /etc/fstab, and the errors in that file."""
     try:
         return fstab.parse_fstab(await by_own_thread(lambda: read_configuration("/etc/fstab")))
@@ -102,7 +102,7 @@ class MountService:
             await self._take_disks()
             DONE.touch()
 
-    async def _boot_line(self, line: fstab.Line) -> None:
+    async def _boot_line(self, line: fstab.FstabLine) -> None:
         if line.nodes and self._cluster.node not in line.nodes:
             return
         line = await self.resolve(line)
@@ -115,7 +115,7 @@ class MountService:
         elif shared.target not in mounts.unmounted:
             await self.publish(shared)
 
-    async def resolve(self, line: fstab.Line, cwd: str = "/") -> fstab.Line:
+    async def resolve(self, line: fstab.FstabLine, cwd: str = "/") -> fstab.FstabLine:
         """Return a line whose paths are absolute, and have no links."""
         mount = line.mount
         if mount.kind == "swap":
@@ -127,7 +127,7 @@ class MountService:
         mount = fstab.make_line(source, target, mount.kind, mount.options).mount
         return dataclasses.replace(line, mount=mount)
 
-    async def find_shared(self, line: fstab.Line) -> Mount | None:
+    async def find_shared(self, line: fstab.FstabLine) -> Mount | None:
         """Return the shared mount that a line asks for; None if the line is for single nodes."""
         if line.mount.kind == "swap" or line.nodes not in {(), fstab.EVERY_NODE}:
             return None
@@ -143,7 +143,7 @@ class MountService:
                 f"{mount.target}: another shared mount was first, or there are {MAX_MOUNTS} already"
             )
 
-    async def mount_own(self, line: fstab.Line) -> None:
+    async def mount_own(self, line: fstab.FstabLine) -> None:
         """Mount a line for this node, if it is this node's. The caller holds the turn."""
         node, mount = self._cluster.node, line.mount
         if (line.nodes and node not in line.nodes) or await self.local.is_mounted(mount.target):
@@ -240,5 +240,5 @@ class MountService:
         return await by_own_thread(lambda: kernel.find_user(request.target)) or 0
 
 
-def _name(line: fstab.Line) -> str:
+def _name(line: fstab.FstabLine) -> str:
     return line.mount.source if line.mount.kind == "swap" else line.mount.target

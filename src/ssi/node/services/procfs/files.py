@@ -15,7 +15,7 @@ from ssi.common.wire import CHUNK, Errno, Record
 from ssi.node.base.caller import MAX_PID, Uid
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
-from ssi.node.services.procfs.inodes import Place, place_of
+from ssi.node.services.procfs.inodes import ProcPath, place_of
 
 TIMEOUT_S = 5.0
 MAX_FILE = 4 << 20
@@ -28,7 +28,7 @@ class ReadFile(Request[Errno], kind="proc-file"):
     uid: Uid
 
 
-class Piece(Record):
+class FilePiece(Record):
     data: bytes
 
 
@@ -40,7 +40,7 @@ def _may(pid: int, uid: int) -> bool:
     return uid in {0, Path(f"/proc/{pid}/environ").stat().st_uid}
 
 
-def read_file(place: Place, uid: int) -> bytes:
+def read_file(place: ProcPath, uid: int) -> bytes:
     """Return the content, link target or names at `place` of a process of this node.
 
     Names are one a line. Raises OSError.
@@ -71,15 +71,15 @@ async def answer_file(request: ReadFile, call: Call) -> int:
     except OSError as error:
         return error.errno or errno.EIO
     for start in range(0, len(data), CHUNK):
-        await call.send(Piece(data[start : start + CHUNK]))
+        await call.send(FilePiece(data[start : start + CHUNK]))
     return 0
 
 
-async def ask_file(ics: Ics, node: int, place: Place, uid: int) -> bytes:
+async def ask_file(ics: Ics, node: int, place: ProcPath, uid: int) -> bytes:
     """Read `place` on `node` with the permissions of user `uid`; raises OSError."""
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            pieces, number = await ics.collect(node, ReadFile(place.node, uid), Piece)
+            pieces, number = await ics.collect(node, ReadFile(place.node, uid), FilePiece)
     except (TimedOut, TimeoutError) as error:
         raise OSError(errno.ETIMEDOUT, "no answer") from error
     except SsiError as error:
@@ -89,7 +89,7 @@ async def ask_file(ics: Ics, node: int, place: Place, uid: int) -> bytes:
     return b"".join(piece.data for piece in pieces)
 
 
-async def ask_names(ics: Ics, node: int, place: Place, uid: int) -> list[str]:
+async def ask_names(ics: Ics, node: int, place: ProcPath, uid: int) -> list[str]:
     """Return the names in a directory, as `ask_file` reads it."""
     data = await ask_file(ics, node, place, uid)
     return data.decode(errors="surrogateescape").split("\n") if data else []

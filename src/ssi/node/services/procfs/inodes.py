@@ -108,7 +108,7 @@ def is_number(name: str) -> bool:
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Place:
+class ProcPath:
     """A foreign process's directory, an entry from NAMES, or an entry of a subdirectory.
 
     `number` is a descriptor, a thread or the index of a namespace, and -1 where there is none;
@@ -149,25 +149,25 @@ class Place:
         """Whether the place is a file of TABLE."""
         return self.number < 0 and self.name in TABLE
 
-    def child(self, name: str) -> Place:
+    def child(self, name: str) -> ProcPath:
         """Return the place called `name` in this directory; raises FileNotFoundError."""
         if not self.name and name in NAMES:
-            return Place(self.pid, name)
+            return ProcPath(self.pid, name)
         if self.name == "task" and self.number >= 0 and not self.below and name in NAMES:
-            return Place(self.pid, self.name, self.number, name)
+            return ProcPath(self.pid, self.name, self.number, name)
         if self.name == "ns" and name in NAMESPACES:
-            return Place(self.pid, self.name, NAMESPACES.index(name))
+            return ProcPath(self.pid, self.name, NAMESPACES.index(name))
         if self.number < 0 and self.name in {"fd", "fdinfo", "task"} and is_number(name):
-            return Place(self.pid, self.name, min(int(name), NUMBERS - 2))
+            return ProcPath(self.pid, self.name, min(int(name), NUMBERS - 2))
         raise FileNotFoundError(errno.ENOENT, name)
 
 
-def place_of(node: int) -> Place | None:
+def place_of(node: int) -> ProcPath | None:
     """Return the place with this number; None unless the place is a foreign process's."""
     if node >> _KIND != _FOREIGN:
         return None
     first, second = node >> 32 & 63, node & 63
-    return Place(
+    return ProcPath(
         node >> 38 & 0x3FFFFF,
         _ORDER[first - 1] if first else "",
         (node >> 6 & 0x3FFFFFF) - 1,
@@ -210,7 +210,7 @@ def control_of(node: int) -> ControlPlace | None:
     return ControlPlace(node & 0x3FFFFF, name, node >> 22 & 0x3FFFFF)
 
 
-def link_of(place: Place, thread: int) -> bytes:
+def link_of(place: ProcPath, thread: int) -> bytes:
     """Return where the symlinks GOTO and CANTMOVE of a foreign process lead a thread."""
     return f"/proc/{CONTROL}/{place.pid}-{thread}/{place.name}".encode()
 

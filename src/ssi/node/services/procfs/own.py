@@ -23,7 +23,7 @@ from ssi.node.services.procfs.rows import (
     LastRows,
     ListRows,
     Memory,
-    Row,
+    ProcRow,
     Rows,
     boot_time,
     mask_stat,
@@ -59,7 +59,7 @@ class _Watched:
     """A process whose files stay open between requests, so that a reread is one system call."""
 
     def __init__(self, pid: int) -> None:
-        self.row: Row | None = None
+        self.row: ProcRow | None = None
         self.changed = 0
         """The number of the change that made `row`."""
         self.seen = ("", "", b"")
@@ -141,7 +141,7 @@ class OwnProcesses:
         ]
         gone = [pid for pid, number in self._gone.items() if number > since and not whole]
         number = self._finished
-        part: list[Row] = []
+        part: list[ProcRow] = []
         size = 0
         for row in rows:
             part.append(row)
@@ -210,7 +210,7 @@ class OwnProcesses:
             before = watched.row.memory if watched.row else Memory()
             terminal = self._locator.terminals.get(pid)
             try:
-                watched.row = Row(
+                watched.row = ProcRow(
                     pid, mask_stat(stat, terminal), status, memories.get(pid, before), cgroup
                 )
             except ProtocolError as error:

@@ -54,7 +54,7 @@ class Memory(Record):
     """The owner is root if the process must not be inspected."""
 
 
-class Row(Record):
+class ProcRow(Record):
     """A process: the texts of its stat and status, a character for each byte, and its memory."""
 
     pid: Pid
@@ -121,7 +121,7 @@ class Row(Record):
 
 
 class Rows(Record):
-    rows: Sequence[Row]
+    rows: Sequence[ProcRow]
 
 
 class LastRows(Rows):

@@ -14,7 +14,7 @@ from ssi.common.nodes import find_slack
 from ssi.node.base.processes import HZ
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
-from ssi.node.services.procfs.rows import ListRows, Row, Rows, boot_time
+from ssi.node.services.procfs.rows import ListRows, ProcRow, Rows, boot_time
 
 logger = logging.getLogger(__name__)
 
@@ -32,7 +32,7 @@ class _Known:
     life: str = ""
     number: int = 0
     booted: float = 0.0
-    rows: dict[int, Row] = dataclasses.field(default_factory=dict)
+    rows: dict[int, ProcRow] = dataclasses.field(default_factory=dict)
 
 
 OnChange = Callable[[Collection[int]], Awaitable[None]]
@@ -56,7 +56,7 @@ class ForeignRows:
         """The living nodes but this one."""
         return self._cluster.state.view.alive - {self._cluster.node}
 
-    def find(self, pid: int) -> tuple[int, Row] | None:
+    def find(self, pid: int) -> tuple[int, ProcRow] | None:
         """Return a process's node and row; None if no other node has the process."""
         for node in self.others:
             if row := self._known[node].rows.get(pid) if node in self._known else None:

@@ -37,7 +37,7 @@ from ssi.node.services.procfs.inodes import (
     SYSVIPC,
     TABLE,
     ControlPlace,
-    Place,
+    ProcPath,
     control_of,
     is_number,
     link_of,
@@ -46,7 +46,7 @@ from ssi.node.services.procfs.inodes import (
     system_node,
     system_of,
 )
-from ssi.node.services.procfs.rows import Row, boot_time
+from ssi.node.services.procfs.rows import ProcRow, boot_time
 from ssi.node.services.procfs.system import System
 from ssi.node.services.procfs.table import ForeignRows
 
@@ -93,7 +93,7 @@ class ProcTree:
         self._restarted = channel.restarted
         """Whether the kernel may have cached an earlier ssid's answers."""
         self._readings = Readings[bytes]()
-        self._sizes: dict[Place, int] = {}
+        self._sizes: dict[ProcPath, int] = {}
         """The sizes of the files of TABLE that the kernel may have cached."""
         self._modes: dict[str, int] = {}
         self._answer = answer_by(
@@ -141,7 +141,7 @@ class ProcTree:
             return True
         return pid not in self._locator.hidden and Path(f"/proc/{pid}").exists()
 
-    def _find(self, number: int) -> tuple[Place, int, Row]:
+    def _find(self, number: int) -> tuple[ProcPath, int, ProcRow]:
         """Return the place with this number, and the node and row of its process."""
         place = place_of(number)
         found = self._table.find(place.pid) if place else None
@@ -149,7 +149,7 @@ class ProcTree:
             raise ProcessLookupError(errno.ESRCH, "the process has ended")
         return place, *found
 
-    def _render(self, place: Place, node: int, row: Row) -> bytes:
+    def _render(self, place: ProcPath, node: int, row: ProcRow) -> bytes:
         """Return a file of TABLE; the kernel may cache it from now on."""
         data = row.render(place.name, node, self._table.shift_of(node))
         self._sizes[place] = len(data)
@@ -160,7 +160,7 @@ class ProcTree:
         notices = []
         for pid in changed:
             found = self._table.find(pid)
-            for place in (Place(pid, name) for name in TABLE):
+            for place in (ProcPath(pid, name) for name in TABLE):
                 size = self._sizes.get(place)
                 if size is None and not self._restarted:
                     continue
@@ -185,7 +185,7 @@ class ProcTree:
         attributes = Attributes(local_node(name), mode, flags=fuse.ELSEWHERE)
         return Entry(attributes, name_s, LONG_S)
 
-    def _foreign(self, place: Place, node: int, row: Row) -> Entry:
+    def _foreign(self, place: ProcPath, node: int, row: ProcRow) -> Entry:
         """Return the entry for a place of a foreign process."""
         # Unlike the start time in stat, this time can be before this node's boot.
         ticks = row.start + self._table.shift_of(node)
@@ -221,7 +221,7 @@ class ProcTree:
         place = directory.child(name)
         if place.number >= 0 and not place.below:
             # Only the process's node knows which descriptors, threads and namespaces exist.
-            above = Place(place.pid, place.name)
+            above = ProcPath(place.pid, place.name)
             last = place.path.rpartition("/")[2]
             if last not in await ask_names(self._ics, node, above, request.uid):
                 raise FileNotFoundError(errno.ENOENT, name)
@@ -244,7 +244,7 @@ class ProcTree:
             found = self._table.find(pid)
             # While a body is starting, /proc shows its ghost.
             if found or self._locator.is_ghost(pid):
-                return self._foreign(Place(pid), *found) if found else self._local(name, 0.0)
+                return self._foreign(ProcPath(pid), *found) if found else self._local(name, 0.0)
         raise FileNotFoundError(errno.ENOENT, name)
 
     async def _stat(self, request: Request) -> bytes:
@@ -315,7 +315,7 @@ class ProcTree:
             if pid in here:
                 entry = self._local(str(pid), 0.0 if pid in arriving else SHORT_S)
             elif found := self._table.find(pid):
-                entry = self._foreign(Place(pid), *found)
+                entry = self._foreign(ProcPath(pid), *found)
             else:
                 continue
             yield fuse.pack_listed(str(pid), PIDS + pid + 1, entry)

@@ -36,7 +36,7 @@ _EVENT = re.compile(
 _LAST_YEAR = 2199
 
 
-class Event(Value):
+class CalendarEvent(Value):
     """A calendar event: the values that each part may have."""
 
     weekdays: tuple[int, ...]
@@ -80,7 +80,7 @@ def _parse_seconds(text: str) -> tuple[int, ...]:
 
 
 @functools.lru_cache(64)
-def parse_event(text: str) -> Event:
+def parse_event(text: str) -> CalendarEvent:
     """Return the event of OnCalendar=; raises UsageError."""
     if re.fullmatch(r"@\d{1,10}", text):
         text = f"{dt.datetime.fromtimestamp(int(text[1:]), dt.UTC):%F %T} UTC"
@@ -91,7 +91,7 @@ def parse_event(text: str) -> Event:
         weekdays, year, month, how, day, hour, minute, second, zone = found.groups()
         names = (weekdays or "*").lower().rstrip(",").replace("-", "..")
         numbers = re.sub("[a-z]+", lambda name: _NUMBERS.get(name[0], name[0]), names)
-        return Event(
+        return CalendarEvent(
             _parse_part(numbers, 0, 6),
             _parse_years(year or "*"),
             _parse_part(month or "*", 1, 12),
@@ -105,7 +105,7 @@ def parse_event(text: str) -> Event:
         raise UsageError(f"OnCalendar={text} is no calendar event") from None
 
 
-def _list_days(event: Event, first: dt.date) -> Iterator[dt.date]:
+def _list_days(event: CalendarEvent, first: dt.date) -> Iterator[dt.date]:
     for year, month in ((y, m) for y in event.years for m in event.months):
         if (year, month) >= (first.year, first.month):
             length = (dt.date(year + month // 12, month % 12 + 1, 1) - dt.timedelta(1)).day
@@ -114,7 +114,7 @@ def _list_days(event: Event, first: dt.date) -> Iterator[dt.date]:
             yield from (day for day in days if day >= first and day.weekday() in event.weekdays)
 
 
-def find_next(event: Event, after: float, zone: dt.tzinfo) -> float | None:
+def find_next(event: CalendarEvent, after: float, zone: dt.tzinfo) -> float | None:
     """Return the event's first Unix time that is later than `after`."""
     now = dt.datetime.fromtimestamp(after, zone)
     for day in _list_days(event, now.date()):

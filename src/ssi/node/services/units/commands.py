@@ -13,7 +13,7 @@ from ssi.node.base.marks import Mark
 from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
-from ssi.node.services.engine.rules import Command
+from ssi.node.services.engine.rules import ExecLine
 from ssi.node.services.engine.runner import PREFIX
 from ssi.node.services.units import execution
 from ssi.node.services.units.unit import Unit
@@ -26,7 +26,7 @@ Sockets = Sequence[tuple[str, int]]
 """The descriptors that a service gets from socket units, with their names."""
 
 
-class Commands:
+class UnitCommands:
     """The commands of one unit. A logger is a job of the launcher, so output outlives ssid."""
 
     def __init__(self, supervisor: ServiceSupervisor) -> None:
@@ -63,7 +63,7 @@ class Commands:
         self,
         key: str,
         unit: Unit,
-        command: Command,
+        command: ExecLine,
         mark: Mark,
         variables: Mapping[str, str],
         sockets: Sockets | None,

@@ -22,7 +22,7 @@ from pathlib import Path
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import read_text
 from ssi.common.tools import BIN, PATH
-from ssi.node.services.engine.rules import Command
+from ssi.node.services.engine.rules import ExecLine
 from ssi.node.services.units.sandbox import describe_sandbox, has_private_tmp
 from ssi.node.services.units.syntax import (
     expand_variables,
@@ -210,7 +210,7 @@ def _read_environment(unit: Unit, account: Account, given: Mapping[str, str]) ->
 
 
 def make_program(
-    unit: Unit, command: Command, given: Mapping[str, str], *, is_start: bool
+    unit: Unit, command: ExecLine, given: Mapping[str, str], *, is_start: bool
 ) -> Program:
     """Return a command as the launcher starts it, with the variables `given`."""
     account = read_account(unit)

@@ -11,7 +11,7 @@ from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, Phase
 from ssi.node.services.units import execution
-from ssi.node.services.units.notices import Notice, Notices
+from ssi.node.services.units.notices import Notice, NotifySocket
 from ssi.node.services.units.standing import UnitStanding
 from ssi.node.userland.inside import in_userland
 
@@ -22,7 +22,7 @@ class Follower:
     """Follows the main process of one unit."""
 
     def __init__(
-        self, standing: UnitStanding, supervisor: ServiceSupervisor, notices: Notices
+        self, standing: UnitStanding, supervisor: ServiceSupervisor, notices: NotifySocket
     ) -> None:
         self._standing = standing
         self._supervisor = supervisor

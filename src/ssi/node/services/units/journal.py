@@ -29,7 +29,7 @@ _LINE = re.compile(
 _SHELLS = {"sh", "bash", "env", "true", "kill", "python3", "perl"}
 
 
-class Line(Value):
+class JournalLine(Value):
     """A line of a syslog."""
 
     time: dt.datetime
@@ -65,7 +65,7 @@ def write(name: str, lines: Collection[tuple[str, bool]]) -> None:
             line.sendto(data, socket.MSG_DONTWAIT, "/dev/log")
 
 
-def parse_line(text: str, now: dt.datetime) -> Line | None:
+def parse_line(text: str, now: dt.datetime) -> JournalLine | None:
     """Return a line of a syslog that was written before `now`; None for another form."""
     found = _LINE.fullmatch(text)
     if found is None:
@@ -79,7 +79,7 @@ def parse_line(text: str, now: dt.datetime) -> Line | None:
     except ValueError:
         return None
     number = _LEVELS.index(level) if level in _LEVELS else _LEVELS.index("info")
-    return Line(
+    return JournalLine(
         time.replace(tzinfo=time.tzinfo or now.tzinfo),
         node,
         number,
@@ -97,14 +97,14 @@ def list_tags(unit: Unit) -> set[str]:
     return {tag.lower() for tag in (unit.tag, re.split(r"[@.]", unit.name)[0], *programs)}
 
 
-def is_about(line: Line, names: Collection[str], tags: Collection[str]) -> bool:
+def is_about(line: JournalLine, names: Collection[str], tags: Collection[str]) -> bool:
     """Return whether a line belongs to one of these units. sshd-session belongs to sshd."""
     if line.tag == OWN:
         return line.text.partition(": ")[0] in names
     return line.tag.lower() in tags or re.sub(r"/.*|-session$", "", line.tag.lower()) in tags
 
 
-def read_lines(seen: dict[int, int], words: Collection[str] = ("",)) -> Iterator[Line]:
+def read_lines(seen: dict[int, int], words: Collection[str] = ("",)) -> Iterator[JournalLine]:
     """Yield the new lines that have one of `words`; `seen` has the bytes read, by inodes."""
     now = dt.datetime.now(read_zone())
     wanted = re.compile("|".join(map(re.escape, words)).encode(), re.IGNORECASE)

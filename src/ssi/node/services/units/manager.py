@@ -30,7 +30,7 @@ from ssi.node.services.engine.plan import START
 from ssi.node.services.engine.standing import Context
 from ssi.node.services.units import forwarding, plan, triggers
 from ssi.node.services.units.commands import Sockets
-from ssi.node.services.units.notices import Notice, Notices
+from ssi.node.services.units.notices import Notice, NotifySocket
 from ssi.node.services.units.runner import UnitRunner
 from ssi.node.services.units.standing import UnitRun
 from ssi.node.services.units.unit import Unit
@@ -91,7 +91,7 @@ class Manager(FrontEnd[UnitRunner]):
         context: Context,
         ics: Ics,
         make_workplace: Callable[[ServiceSupervisor], Workplace] = Workplace,
-        make_notices: type[Notices] = Notices,
+        make_notices: type[NotifySocket] = NotifySocket,
     ) -> None:
         super().__init__(context)
         self._cluster = context.cluster

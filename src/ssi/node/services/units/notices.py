@@ -76,7 +76,7 @@ def _peek(line: socket.socket, here: int) -> tuple[int, Notice]:
     return _describe(_CREDENTIALS.unpack(credentials)[0], data.decode(errors="replace"), here)
 
 
-class Notices:
+class NotifySocket:
     """The launcher keeps the socket, so that a message waits for the next ssid."""
 
     def __init__(

@@ -27,7 +27,7 @@ from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.units import plan
 from ssi.node.services.units.catalog import Catalog, is_run
 from ssi.node.services.units.checks import find_fault
-from ssi.node.services.units.commands import Commands
+from ssi.node.services.units.commands import UnitCommands
 from ssi.node.services.units.forwarding import restore_link
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
@@ -124,7 +124,7 @@ def _list_generators() -> list[str]:
 async def generate(supervisor: ServiceSupervisor) -> None:
     """Run the packages' generators, which make units and links, as PostgreSQL's does."""
     if programs := await in_userland(_list_generators):
-        commands, key = Commands(supervisor), f"generator.{secrets.token_hex(8)}"
+        commands, key = UnitCommands(supervisor), f"generator.{secrets.token_hex(8)}"
         argv = ["sh", "-c", read_script("run-generators.sh"), "sh", PATH, *programs]
         program = Program(argv, {"PATH": BIN})
         try:

@@ -22,7 +22,7 @@ from ssi.node.services.units import plan, sockets
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.following import Follower
-from ssi.node.services.units.notices import NOTIFY_SOCKET, Notices
+from ssi.node.services.units.notices import NOTIFY_SOCKET, NotifySocket
 from ssi.node.services.units.standing import UnitRun, UnitStanding
 from ssi.node.services.units.syntax import parse_signal
 from ssi.node.services.units.unit import Unit, make_rules
@@ -42,7 +42,7 @@ class UnitRunner(UnitStanding):
         context: Context,
         run: UnitRun,
         list_sockets: Callable[[UnitRun], Sockets],
-        notices: Notices,
+        notices: NotifySocket,
         workplace: Workplace,
     ) -> None:
         super().__init__(context, run, list_sockets)

@@ -52,7 +52,7 @@ def format_table(rows: Sequence[Sequence[str]]) -> str:
     return "".join(" ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in rows)
 
 
-class Picture(Value):
+class UnitPicture(Value):
     """A unit's files, and its runs on the nodes. The run in the worst state speaks for the unit."""
 
     unit: Unit

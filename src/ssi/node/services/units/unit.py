@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from ssi.common.errors import UsageError
 from ssi.common.wire import Record
 from ssi.node.services.engine.lifecycle import COMMANDS, RESTARTS
-from ssi.node.services.engine.rules import Command, Restart, Rules
+from ssi.node.services.engine.rules import ExecLine, Restart, Rules
 from ssi.node.services.units.syntax import parse_flag, parse_signal, parse_span, split_words
 
 TIMEOUT = "90s"
@@ -122,7 +122,7 @@ class Unit(Record):
             for word in self.words(key)
         }
 
-    def commands(self, key: str) -> list[Command]:
+    def commands(self, key: str) -> list[ExecLine]:
         """Return the commands of ExecStart= or its kin."""
         found = []
         for value in self.all(key):
@@ -130,7 +130,7 @@ class Unit(Record):
             for line in re.findall(r"""(?:"(?:\\.|[^"\\])*"|'[^']*'|(?!\s;(?:\s|$)).)+""", value):
                 first, *rest = split_words(line.strip().removeprefix(";")) or [""]
                 if path := first.lstrip("-@:+!"):
-                    found.append(Command(first.removesuffix(path), (path, *rest)))
+                    found.append(ExecLine(first.removesuffix(path), (path, *rest)))
         return found
 
     @property

@@ -9,7 +9,7 @@ from ssi.node.services.engine.lifecycle import SKIPPED
 from ssi.node.services.engine.runner import DONE, Outcome
 from ssi.node.services.units import execution, forwarding, journal, sockets
 from ssi.node.services.units.catalog import Catalog
-from ssi.node.services.units.commands import Commands
+from ssi.node.services.units.commands import UnitCommands
 from ssi.node.services.units.conditions import find_unmet
 from ssi.node.services.units.standing import UnitRun
 from ssi.node.services.units.unit import Unit
@@ -17,7 +17,7 @@ from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
 
 
-class Workplace(Commands):
+class Workplace(UnitCommands):
     """The userland, for one unit. The methods raise OSError, SsiError."""
 
     async def load(self, name: str) -> tuple[Unit, list[str]]:

@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common.errors import UsageError
-from ssi.node.cluster.state.init import How, Phase, Shutdown
+from ssi.node.cluster.state.init import How, Shutdown, ShutdownPhase
 from ssi.node.daemon.applets.init import parse_time
-from ssi.node.services.init.shutdown import describe, next_warning
+from ssi.node.services.init.shutdown import next_warning, render_warning
 
 NOON = dt.datetime(2026, 1, 2, 12, 0, tzinfo=dt.UTC)
 
@@ -47,7 +47,7 @@ def test_warnings_come_until_the_time_itself(planned: float, now: float) -> None
     ("left", "when"), [(600, "in 10 minutes"), (60, "in 60 seconds"), (0, "NOW"), (-9, "NOW")]
 )
 def test_what_everybody_is_told(left: float, when: str) -> None:
-    shutdown = Shutdown(How.REBOOT, 1000.0, "me", "Back soon.", Phase.PLANNED)
-    assert describe(shutdown, 1000.0 - left) == (
+    shutdown = Shutdown(How.REBOOT, 1000.0, "me", "Back soon.", ShutdownPhase.PLANNED)
+    assert render_warning(shutdown, 1000.0 - left) == (
         f"The cluster is going down for reboot {when}!\nBack soon."
     )

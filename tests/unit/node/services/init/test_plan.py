@@ -8,13 +8,13 @@ import dataclasses
 from ssi.common.wire import decode, encode, load
 from ssi.node.cluster.state.init import (
     How,
-    Phase,
     Ran,
     SetEntries,
     SetLevel,
     SetPhase,
     SetShutdown,
     Shutdown,
+    ShutdownPhase,
 )
 from ssi.node.cluster.state.inittab import BEFORE, parse_inittab
 from ssi.node.cluster.state.state import State
@@ -150,10 +150,10 @@ def test_another_command_is_another_run() -> None:
 
 def test_a_shutdown_runs_its_entries_and_then_nothing() -> None:
     members = up(1, 2)
-    shutdown = Shutdown(How.REBOOT, 5.0, "me", "", Phase.PLANNED)
+    shutdown = Shutdown(How.REBOOT, 5.0, "me", "", ShutdownPhase.PLANNED)
     members.apply(SetShutdown(shutdown))
     assert members.ids(1) == ["rs", "ge"]
-    members.apply(SetPhase(Phase.STOPPING))
+    members.apply(SetPhase(ShutdownPhase.STOPPING))
     assert (members.ids(1), members.ids(2)) == (["sd"], [])
     members.apply(SetShutdown(None))
     members.apply(SetShutdown(dataclasses.replace(shutdown, how=How.HALT)))
@@ -162,15 +162,15 @@ def test_a_shutdown_runs_its_entries_and_then_nothing() -> None:
     assert not is_through(members.state, actions=("shutdown",))
     members.finish(1, "sd")
     assert is_through(members.state, actions=("shutdown",))
-    members.apply(SetPhase(Phase.LEAVING))
-    members.apply(SetPhase(Phase.STOPPING))
+    members.apply(SetPhase(ShutdownPhase.LEAVING))
+    members.apply(SetPhase(ShutdownPhase.STOPPING))
     assert (members.ids(1), members.ids(2)) == ([], [])
 
 
 def test_a_planned_shutdown_can_be_changed_and_cancelled() -> None:
     members = up(1)
     for how in (How.REBOOT, How.HALT):
-        members.apply(SetShutdown(Shutdown(how, 5.0, "me", "", Phase.PLANNED)))
+        members.apply(SetShutdown(Shutdown(how, 5.0, "me", "", ShutdownPhase.PLANNED)))
     assert members.state.init.shutdown
     assert members.state.init.shutdown.how == "halt"
     members.apply(SetShutdown(None))
@@ -180,7 +180,7 @@ def test_a_planned_shutdown_can_be_changed_and_cancelled() -> None:
 def test_the_state_of_init_survives_a_round_trip() -> None:
     members = up(1, 2)
     members.apply(SetLevel("5"))
-    members.apply(SetShutdown(Shutdown(How.HALT, 5.0, "me", "x", Phase.PLANNED)))
+    members.apply(SetShutdown(Shutdown(How.HALT, 5.0, "me", "x", ShutdownPhase.PLANNED)))
     assert load(State, decode(encode(members.state))) == members.state
 
 

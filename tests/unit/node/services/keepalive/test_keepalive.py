@@ -17,12 +17,12 @@ from ssi.node.cluster.cpg import MAX_MESSAGE
 from ssi.node.cluster.state.init import (
     How,
     Mark,
-    Phase,
     Ran,
     SetEntries,
     SetLevel,
     SetShutdown,
     Shutdown,
+    ShutdownPhase,
 )
 from ssi.node.cluster.state.inittab import parse_inittab
 from ssi.node.cluster.state.keepalive import (
@@ -30,18 +30,18 @@ from ssi.node.cluster.state.keepalive import (
     Drop,
     Ended,
     Keepalive,
-    Load,
     Moved,
     Place,
+    RecordLoaded,
     Register,
     SetMode,
     Started,
 )
-from ssi.node.cluster.state.program import MAX_TEXT, Policy, Program, Spread
+from ssi.node.cluster.state.program import MAX_TEXT, KeptProgram, Policy, Spread
 from ssi.node.cluster.state.slots import MAX_SLOTS, Mode, Slot, SlotState
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
-from ssi.node.services.keepalive.config import Group, Member, parse_config
+from ssi.node.services.keepalive.config import GroupMember, ProgramGroup, parse_config
 from ssi.node.services.keepalive.plan import find_moved, lineage_of, list_steps, next_time
 from ssi.node.services.keepalive.record import parse_record, render_record
 from ssi.node.userland.accounts import find_account
@@ -61,7 +61,7 @@ class Members:
             self.rise(node)
         table = parse_inittab("id:3:initdefault:\n")
         self.apply(SetEntries(table.entries, "3"))
-        self.apply(Load(Keepalive()))
+        self.apply(RecordLoaded(Keepalive()))
 
     @property
     def keepalive(self) -> Keepalive:
@@ -83,7 +83,7 @@ class Members:
     def kill(self, node: int) -> None:
         self.set_state(node, "KCLEANUP")
 
-    def register(self, *programs: Program, times: int = 1) -> None:
+    def register(self, *programs: KeptProgram, times: int = 1) -> None:
         slots = [Slot(program=program.name) for program in programs for _ in range(times)]
         self.apply(Register(programs, slots))
 
@@ -116,8 +116,8 @@ class Members:
         return [slot.state_in(self.state.view) for slot in self.keepalive.slots]
 
 
-def program(name: str = "a", **fields: Any) -> Program:
-    return dataclasses.replace(Program(name, f"/bin/{name}"), **fields)
+def program(name: str = "a", **fields: Any) -> KeptProgram:
+    return dataclasses.replace(KeptProgram(name, f"/bin/{name}"), **fields)
 
 
 def test_a_program_runs_again_where_it_was_and_elsewhere_when_its_node_is_dead() -> None:
@@ -291,7 +291,7 @@ def test_instances_are_spread() -> None:
     assert members.nodes() == [3, 2, 1]
 
 
-def grouped(*names: str, critical: str = "") -> list[Program]:
+def grouped(*names: str, critical: str = "") -> list[KeptProgram]:
     return [program(name, group="team", critical=name == critical) for name in names]
 
 
@@ -369,7 +369,7 @@ def test_nothing_is_started_when_the_cluster_goes_down_or_has_one_user() -> None
     members.decide()
     assert members.nodes() == [0]
     members.apply(SetLevel("3"))
-    members.apply(SetShutdown(Shutdown(How.HALT, 1.0, "", "", Phase.STOPPING)))
+    members.apply(SetShutdown(Shutdown(How.HALT, 1.0, "", "", ShutdownPhase.STOPPING)))
     members.decide()
     assert members.nodes() == [0]
 
@@ -395,7 +395,7 @@ def test_the_record_has_registrations_but_no_processes() -> None:
     record = wire.encode(render_record(members.keepalive))
     later = Members(5)
     later.state = dataclasses.replace(later.state, keepalive=Keepalive())
-    later.apply(Load(parse_record(record)))
+    later.apply(RecordLoaded(parse_record(record)))
     assert later.keepalive.programs == members.keepalive.programs
     later.start()
     assert later.nodes() == [5, 5, 5]
@@ -463,7 +463,7 @@ term_signal = int
 
 def test_a_programs_file() -> None:
     found = parse_config(CONFIG)
-    assert isinstance(found, Program)
+    assert isinstance(found, KeptProgram)
     assert found.args == ("-c", "/etc/my server", "-x")
     assert (found.user, found.max_errors, found.term_wait_s, found.term_signal) == (
         "www-data",
@@ -476,14 +476,14 @@ def test_a_programs_file() -> None:
 
 def test_an_argument_may_have_a_number_sign() -> None:
     found = parse_config("""path = /bin/a\nargs = #channel '#' "a # b" c#\n""")
-    assert isinstance(found, Program)
+    assert isinstance(found, KeptProgram)
     assert found.args == ("#channel", "#", "a # b", "c#")
 
 
 def test_a_groups_file() -> None:
     text = "name = web\nmember = nginx.cfg critical\nmember = 'my worker'\n"
-    members = (Member("nginx.cfg", critical=True), Member("my worker", critical=False))
-    assert parse_config(text) == Group("web", members)
+    members = (GroupMember("nginx.cfg", critical=True), GroupMember("my worker", critical=False))
+    assert parse_config(text) == ProgramGroup("web", members)
 
 
 @pytest.mark.parametrize(

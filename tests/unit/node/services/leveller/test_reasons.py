@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from ssi.node.services.leveller.choice import Job, Load
-from ssi.node.services.leveller.reasons import Cause, Standing, explain_move, explain_stay
+from ssi.node.services.leveller.reasons import Cause, Stayer, explain_move, explain_stay
 
 IDLE = Load(0.0, 1, 1.0, 1000, 800)
 BUSY = dataclasses.replace(IDLE, wanted=2.0)
 JOB = Job(40000, 1.0, 60.0, 60.0, 10)
-STANDING = Standing(1, is_on=True, is_subject=True, obstacles=[], job=JOB)
+STANDING = Stayer(1, is_on=True, is_subject=True, obstacles=[], job=JOB)
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from ssi.node.cluster.state.view import Coming
 from ssi.node.services.mounts import kernel
 from ssi.node.services.mounts.fstab import (
     EVERY_NODE,
-    Line,
+    FstabLine,
     add_options,
     choose_nodes,
     is_nfs,
@@ -39,7 +39,7 @@ def parse_line(text):
 def test_fstab_has_escapes_comments_and_openssis_options():
     text = "# a\n\nUUID=1 / ext3 chard,node=1:2 1 1\n"
     text += 'LABEL="x"\t/a\\040b/ ext4 chard,node=4:1-2,ro 0 2 # b'
-    line = Line(Mount("LABEL=x", "/a b", "ext4", "ro"), (4, 1, 2), checks=True)
+    line = FstabLine(Mount("LABEL=x", "/a b", "ext4", "ro"), (4, 1, 2), checks=True)
     assert parse_fstab(text) == ([line], [])
 
 

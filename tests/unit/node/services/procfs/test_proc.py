@@ -30,7 +30,7 @@ from ssi.node.services.procfs.inodes import (
     NAMESPACES,
     SYSTEM,
     TABLE,
-    Place,
+    ProcPath,
     local_node,
     place_of,
     system_node,
@@ -41,7 +41,7 @@ from ssi.node.services.procfs.rows import (
     LastRows,
     ListRows,
     Memory,
-    Row,
+    ProcRow,
     Rows,
     mask_stat,
     split_stat,
@@ -73,7 +73,7 @@ VmData:\t     256 kB
 VmStk:\t     132 kB
 VmExe:\t      64 kB
 """
-ROW = Row(98310, STAT, STATUS, Memory(b"a\0b\0", b"X=\xff\0", 1001, 1001))
+ROW = ProcRow(98310, STAT, STATUS, Memory(b"a\0b\0", b"X=\xff\0", 1001, 1001))
 
 
 # -- the wire ------------------------------------------------------------------------------------
@@ -126,10 +126,10 @@ def test_only_what_the_kernel_offers_is_taken() -> None:
 
 def test_a_place_is_its_number() -> None:
     places = [
-        *(Place(4194303, name) for name in ["", *NAMES]),
-        *(Place(32768, "fd", number) for number in (0, 1 << 20)),
-        *(Place(32768, "ns", number) for number in range(len(NAMESPACES))),
-        *(Place(32768, "task", 4194303, name) for name in ["", *NAMES]),
+        *(ProcPath(4194303, name) for name in ["", *NAMES]),
+        *(ProcPath(32768, "fd", number) for number in (0, 1 << 20)),
+        *(ProcPath(32768, "ns", number) for number in range(len(NAMESPACES))),
+        *(ProcPath(32768, "task", 4194303, name) for name in ["", *NAMES]),
     ]
     numbers = [place.node for place in places]
     assert [place_of(number) for number in numbers] == places
@@ -142,37 +142,37 @@ def test_a_place_is_its_number() -> None:
 @pytest.mark.parametrize(
     ("directory", "name"),
     [
-        (Place(40000), "nothing"),
-        (Place(40000, "fd"), "-1"),
-        (Place(40000, "fd"), "01"),
-        (Place(40000, "fd"), "²"),
-        (Place(40000, "ns"), "0"),
-        (Place(40000, "stat"), "stat"),
-        (Place(40000, "fd", 3), "stat"),
-        (Place(40000, "task", 5, "stat"), "stat"),
-        (Place(40000, "task"), ".."),
+        (ProcPath(40000), "nothing"),
+        (ProcPath(40000, "fd"), "-1"),
+        (ProcPath(40000, "fd"), "01"),
+        (ProcPath(40000, "fd"), "²"),
+        (ProcPath(40000, "ns"), "0"),
+        (ProcPath(40000, "stat"), "stat"),
+        (ProcPath(40000, "fd", 3), "stat"),
+        (ProcPath(40000, "task", 5, "stat"), "stat"),
+        (ProcPath(40000, "task"), ".."),
     ],
 )
-def test_what_is_nowhere(directory: Place, name: str) -> None:
+def test_what_is_nowhere(directory: ProcPath, name: str) -> None:
     with pytest.raises(FileNotFoundError) as raised:
         directory.child(name)
     assert raised.value.errno == 2
 
 
 def test_paths() -> None:
-    task = Place(40000).child("task").child("40001")
+    task = ProcPath(40000).child("task").child("40001")
     assert task.child("status").path == "task/40001/status"
-    assert Place(40000).child("ns").child("mnt").path == "ns/mnt"
-    assert Place(40000).child("fd").child("3").path == "fd/3"
+    assert ProcPath(40000).child("ns").child("mnt").path == "ns/mnt"
+    assert ProcPath(40000).child("fd").child("3").path == "fd/3"
 
 
 # -- rows ----------------------------------------------------------------------------------------
 
 
 def test_a_row_goes_over_the_wire() -> None:
-    assert load(Row, decode(encode(ROW))) == ROW
-    odd = Row(98310, STAT.replace("a )", "\xff\n"), STATUS, Memory())
-    assert load(Row, decode(encode(odd))) == odd
+    assert load(ProcRow, decode(encode(ROW))) == ROW
+    odd = ProcRow(98310, STAT.replace("a )", "\xff\n"), STATUS, Memory())
+    assert load(ProcRow, decode(encode(odd))) == odd
 
 
 @pytest.mark.parametrize(
@@ -191,7 +191,7 @@ def test_a_row_goes_over_the_wire() -> None:
 )
 def test_what_is_no_row_is_refused(wrong: Mapping[str, object]) -> None:
     with pytest.raises(ProtocolError):
-        load(Row, {**decode(encode(ROW)), **wrong})
+        load(ProcRow, {**decode(encode(ROW)), **wrong})
 
 
 def test_files_are_made_of_a_row() -> None:
@@ -218,7 +218,7 @@ def test_addresses_are_nobodys_business() -> None:
 
 
 def test_statm_is_as_the_kernel_has_it() -> None:
-    row = Row(1, STAT, Path("/proc/self/status").read_text(), Memory())
+    row = ProcRow(1, STAT, Path("/proc/self/status").read_text(), Memory())
     real = [int(word) for word in Path("/proc/self/statm").read_text().split()]
     made = [int(word) for word in row.render("statm", 1, 0).split()]
     assert all(abs(a - b) < 300 for a, b in zip(made, real, strict=True)), (made, real)
@@ -285,7 +285,7 @@ class Told(Call):
 
     def __init__(self) -> None:
         super().__init__(1, Mock(), 2, {})
-        self.rows: list[Row] = []
+        self.rows: list[ProcRow] = []
 
     async def send(self, body: object) -> None:
         """Take a part."""
@@ -300,7 +300,7 @@ def own_with(*, hidden: set[int], terminals: dict[int, int]) -> OwnProcesses:
 
 async def ask(
     asked: OwnProcesses, life: str = "", since: int = 0
-) -> tuple[dict[int, Row], LastRows]:
+) -> tuple[dict[int, ProcRow], LastRows]:
     told = Told()
     answer = await asked.answer(ListRows(life, since), told)
     rows = [*told.rows, *answer.rows]
@@ -358,7 +358,7 @@ def test_a_silent_node_leaves_a_slow_reader_most_of_its_time(monkeypatch, op) ->
 
         async def look(op, thread):
             clock.now_s += 1 / 3
-            node = fuse.ROOT if op == fuse.Op.LOOKUP else Place(ROW.pid).node
+            node = fuse.ROOT if op == fuse.Op.LOOKUP else ProcPath(ROW.pid).node
             await tree.answer(fuse.Request(1, op, node, 0, thread, b"%d" % ROW.pid))
 
         await look(fuse.Op.LOOKUP, 7)
@@ -461,9 +461,14 @@ def test_placeholders_are_not_told(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_file_is_given_by_the_callers_right() -> None:
     pid = os.getpid()
     stranger = os.getuid() + 1
-    assert read_file(Place(pid, "limits"), stranger)
-    assert str(pid).encode() in read_file(Place(pid, "task"), stranger).split(b"\n")
-    for place in (Place(pid, "maps"), Place(pid, "exe"), Place(pid, "fd"), Place(pid, "fd", 0)):
+    assert read_file(ProcPath(pid, "limits"), stranger)
+    assert str(pid).encode() in read_file(ProcPath(pid, "task"), stranger).split(b"\n")
+    for place in (
+        ProcPath(pid, "maps"),
+        ProcPath(pid, "exe"),
+        ProcPath(pid, "fd"),
+        ProcPath(pid, "fd", 0),
+    ):
         assert read_file(place, os.getuid())
         with pytest.raises(PermissionError):
             read_file(place, stranger)
