@@ -675,8 +675,12 @@ static void greet(void)
 	/* A second ssid itself watches the children that the first ssid has not named. */
 	has_strangers = has_strangers && !was_greeted;
 	was_greeted = true;
-	for (const struct job *job = jobs; job; job = job->next)
-		tell(job);
+	for (const struct job *job = jobs; job; job = job->next) {
+		if (job->failures >= 0)
+			reply(LAUNCHER_STARTING, job->key, job, -1);
+		else
+			tell(job);
+	}
 	for (const struct kept *one = kept; one; one = one->next)
 		reply(LAUNCHER_KEPT, one->key, NULL, one->fd);
 	reply(LAUNCHER_LISTED, "", NULL, -1);

@@ -25,6 +25,7 @@ enum launcher_reply {
 	LAUNCHER_KEPT = 3,	/* with the descriptor */
 	LAUNCHER_LISTED = 4,	/* the launcher has reported all jobs and descriptors */
 	LAUNCHER_CHANGED = 5,	/* pid and wait status: the child has stopped or continued */
+	LAUNCHER_STARTING = 6,	/* to a new ssid: the child is before its exec, and its answer will follow */
 };
 
 struct launcher_request_head {

@@ -24,6 +24,8 @@ class Process:
     """The node that has the process or its ghost; None once that node has died."""
     code: int | None = None
     is_lost: bool = False
+    exec_at: float = 0.0
+    """When the launcher answers the start."""
 
     def is_on(self, node):
         return self.code is None and node in {self.node, self.home}

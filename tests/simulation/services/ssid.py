@@ -82,8 +82,10 @@ class Launcher:
     def __init__(self, world, node, jobs):
         self.kept = {}
         self._world, self._node, self._jobs = world, node, jobs
-        self.keys, self._answers = set(jobs), Changes()
+        self.keys, self._answers = set(), Changes()
         self.is_closed = False
+        for key in jobs:
+            self._answer(key)
 
     async def wait_connected(self):
         pass
@@ -103,6 +105,12 @@ class Launcher:
         await self._answers.wait_for(lambda: not self.is_starting(prefix))
 
     def _answer(self, key):
+        loop = asyncio.get_running_loop()
+        if self.is_closed:
+            return
+        if loop.time() < self._jobs[key].exec_at:
+            loop.call_at(self._jobs[key].exec_at, self._answer, key)
+            return
         self.keys.add(key)
         self._answers.notify()
 
@@ -115,8 +123,9 @@ class Launcher:
             self._jobs[key] = world.processes.create(self._node, *program.argv, mark)
             world.processes.starts.append((program.argv[1], self._node))
             delay_s = world.delay() + world.exec_s
-            asyncio.get_running_loop().call_later(delay_s, self._answer, key)
-            await asyncio.sleep(delay_s + 1e-6)
+            self._jobs[key].exec_at = asyncio.get_running_loop().time() + delay_s
+            self._answer(key)
+        await self._answers.wait_for(lambda: key in self.keys)
         return self._jobs[key].pid
 
 

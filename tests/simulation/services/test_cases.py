@@ -120,6 +120,18 @@ def test_a_stop_finds_a_command_whose_start_the_launcher_has_not_answered(exec_s
 
 
 @simulated
+async def test_a_stop_finds_a_command_whose_start_a_former_ssid_has_cancelled(world):
+    world.exec_s = 300
+    world.write_inittab("sv:3:respawn:serve a")
+    await world.settle()
+    world.write_inittab("sv:3:respawn@2:serve a")
+    await world.settle()
+    await world.restart_ssid(1)
+    await world.settle(300)
+    assert world.list_nodes("a") == [2]
+
+
+@simulated
 async def test_a_node_leaves_although_the_launcher_has_not_answered(world):
     world.exec_s = 1000
     world.write_inittab("sv:3:respawn:serve a")

@@ -66,6 +66,7 @@ class _Reply(enum.IntEnum):
     KEPT = 3
     LISTED = 4
     CHANGED = 5
+    STARTING = 6
 
 
 class _Flag(enum.IntFlag):
@@ -334,7 +335,7 @@ class Launcher:
         return self._jobs[key].pid
 
     def is_starting(self, prefix: str) -> bool:
-        """Return whether a start, even a cancelled one, under such a key is still unanswered."""
+        """Return whether such a key has an unanswered start, even a cancelled or former ssid's."""
         return any(key.startswith(prefix) for key in self._unanswered)
 
     async def wait_answered(self, prefix: str) -> None:
@@ -434,6 +435,8 @@ class Launcher:
     ) -> None:
         self._unanswered.discard(key)
         match kind:
+            case _Reply.STARTING:
+                self._unanswered.add(key)
             case _Reply.STARTED if pid < 0:
                 self._failed[key] = -pid, bool(status)
             case _Reply.STARTED:

@@ -278,6 +278,28 @@ def test_a_cancelled_start_is_known_until_its_answer(path: Path, name: str, keys
     play(path, scene)
 
 
+def test_the_next_daemon_hears_of_a_start_before_its_exec(path: Path, tmp_path: Path) -> None:
+    leased = Path(shutil.copy("/bin/true", tmp_path))
+
+    async def first(launcher: Launcher) -> None:
+        starting = asyncio.create_task(launcher.start("one.1", Program([str(leased)], {}), []))
+        await asyncio.sleep(0)
+        starting.cancel()
+
+    async def second(launcher: Launcher) -> None:
+        assert (launcher.is_starting("one."), launcher.keys) == (True, set())
+        file.close()
+        await launcher.wait_answered("one.")
+        assert launcher.keys == {"one.1"}
+
+    with leased.open("rb") as file:
+        # An exec waits for the end of a lease. The default signal would end the holder.
+        fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
+        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+        play(path, first)
+        play(path, second)
+
+
 def test_stopping_and_going_on_is_told_and_remembered(path: Path) -> None:
     ends = os.pipe()
 
