@@ -245,7 +245,11 @@ DECISIONS = [
     *SOURCE.glob("node/process/lifecycle/*.py"),
     SOURCE / "node/migration/move/protocol.py",
     *SOURCE.glob("host/cluster/supervisor/decisions/*.py"),
-    *(SOURCE / f"node/services/engine/{name}.py" for name in ("lifecycle", "plan", "rules")),
+    *(
+        SOURCE / f"node/services/engine/{name}.py"
+        for name in ("lifecycle", "plan", "rules", "wants")
+    ),
+    *SOURCE.glob("node/services/*/demand.py"),
 ]
 
 

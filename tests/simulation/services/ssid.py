@@ -15,7 +15,6 @@ from ssi.node.services.engine.engine import Engine
 from ssi.node.services.engine.runner import DONE
 from ssi.node.services.engine.standing import Context
 from ssi.node.services.init.entries import Entries
-from ssi.node.services.keepalive.placing import place_slots
 from ssi.node.services.keepalive.programs import Slots
 from ssi.node.services.units.manager import Manager
 from ssi.node.userland.launcher import Program
@@ -264,4 +263,3 @@ class Ssid:
             group.create_task(self.member.send())
             group.create_task(self.member.receive())
             group.create_task(self.engine.run())
-            group.create_task(place_slots(self.context))

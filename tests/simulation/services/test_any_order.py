@@ -9,14 +9,14 @@ import signal
 import pytest
 
 from simulation.services.world import NODES, list_seeds, simulate
-from ssi.node.cluster.state.init import How, SetLevel, SetShutdown, Shutdown, ShutdownPhase
-from ssi.node.cluster.state.keepalive import Clear, SetMode
-from ssi.node.cluster.state.services import Verb, are_held
+from ssi.node.cluster.state.init import How, SetShutdown, Shutdown, ShutdownPhase
+from ssi.node.cluster.state.runs import Verb
+from ssi.node.cluster.state.services import Clear, SetLevel, SetMode
 from ssi.node.cluster.state.slots import Mode, SlotState
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.engine import lifecycle
-from ssi.node.services.init import plan as entries
+from ssi.node.services.init.demand import EntryDemand
 from ssi.node.services.keepalive.programs import SlotRunner
 
 UNITS = {
@@ -152,8 +152,8 @@ def check_once(world):
     """Return the PIDs of the services, each of which runs once."""
     assert world.list_nodes("each") == [*NODES]
     for name in SLOTS:
-        slot = world.find_slot(name)
-        assert (slot.state, slot.pid) == (SlotState.OK, world.find_one(name).pid)
+        one = world.find_instance(name)
+        assert (one.state, one.run.pid) == (SlotState.OK, world.find_one(name).pid)
     return {name: world.find_one(name).pid for name in ONCE}
 
 
@@ -183,7 +183,7 @@ async def play(world):
     await world.settle()
     assert not world.processes.living, "a process outlives the shutdown"
     assert len(world.list_starts("shutdown")) == 1
-    assert not are_held(world.state.services, world.state.view)
+    assert not world.state.runs.are_held(world.state.view)
     assert not any(ssid.jobs for ssid in world.ssids.values())
     assert {
         path.suffix for one in world.ssids.values() for path in one.context.directory.iterdir()
@@ -201,6 +201,10 @@ async def do_nothing(*_, **__):
 
 async def end_without_looking(runner, code):
     runner.apply(lifecycle.on_main_ended, code)
+
+
+def want_only_what_is_due(demand, state, node, list_wants=EntryDemand.list_wants):
+    return {name: want for name, want in list_wants(demand, state, node).items() if want.is_due}
 
 
 def end_as_usual(rules, status, now):
@@ -232,9 +236,9 @@ def end_as_usual(rules, status, now):
             id="cf6f0e6e: a unit dies with the node to which it has moved",
         ),
         pytest.param(
-            entries,
-            "list_lasting",
-            lambda *_: frozenset(),
+            EntryDemand,
+            "list_wants",
+            want_only_what_is_due,
             "without need",
             id="00cc4db6: a new entry to wait for ends the running ones",
         ),

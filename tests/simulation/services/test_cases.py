@@ -10,10 +10,10 @@ import pytest
 
 from simulation.services.world import NODES, list_seeds, simulate
 from ssi.node.base.waiting import wait_at_most
-from ssi.node.cluster.state.init import How, SetLevel, SetShutdown, Shutdown, ShutdownPhase
-from ssi.node.cluster.state.keepalive import Clear, Drop, Register
+from ssi.node.cluster.state.init import How, SetShutdown, Shutdown, ShutdownPhase
 from ssi.node.cluster.state.program import KeptProgram, Spread
-from ssi.node.cluster.state.services import Verb
+from ssi.node.cluster.state.runs import Verb
+from ssi.node.cluster.state.services import Clear, Drop, Register, SetLevel
 from ssi.node.cluster.state.slots import Slot, SlotState
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.services.init.shutdown import STOPPING_S, ShutdownDriver
@@ -173,7 +173,7 @@ def test_the_death_of_its_node_is_no_error_of_a_program(victim):
         assert world.find_one("one").node == victim
         await world.crash(victim)
         await world.settle()
-        assert world.find_one("one").node == world.find_slot("one").node != victim
+        assert world.find_one("one").node == world.find_instance("one").run.node != victim
         assert world.find_slot("one").errors == 0
 
     simulate(play, 0)
@@ -228,9 +228,9 @@ def test_a_program_that_never_runs_is_given_up(path):
         world.register("no", path, max_errors=3)
         for runs in 3, 6:
             await world.settle()
-            slot = world.find_slot("no")
-            assert (slot.state, slot.errors, slot.run) == (SlotState.DOWN, 3, runs)
-            world.apply(Clear(frozenset({slot.number}), kill=False))
+            one = world.find_instance("no")
+            assert (one.state, one.slot.errors, one.run.serial) == (SlotState.DOWN, 3, runs)
+            world.apply(Clear(frozenset({one.slot.number}), kill=False))
 
     simulate(play, 0)
 
@@ -240,9 +240,9 @@ def test_an_error_before_a_programs_start_is_logged_and_counted(caplog):
         world.can_search = False
         world.register("one", max_errors=3, respawn_s=30)
         await world.settle(25)
-        assert world.find_slot("one").run == 1
+        assert world.find_instance("one").run.serial == 1
         await world.settle()
-        assert world.find_slot("one").state is SlotState.DOWN
+        assert world.find_instance("one").state is SlotState.DOWN
         assert caplog.text.count("slot 1: serve: too many open files") == 3
 
     simulate(play, 0)
@@ -256,7 +256,7 @@ async def test_a_programs_status_rejects_a_node_or_keeps_it_down(world):
     await world.settle()
     kill(world, "one")
     await world.settle()
-    assert (world.list_starts("one"), world.find_slot("one").state) == ([1, 2], SlotState.DOWN)
+    assert (world.list_starts("one"), world.find_instance("one").state) == ([1, 2], SlotState.DOWN)
 
 
 @simulated
@@ -279,8 +279,32 @@ async def test_a_daemon_that_replaces_itself_is_followed(world):
     await world.settle()
     world.processes.replace(world.find_one("one"))
     await world.settle()
-    assert world.find_slot("one").pid == world.find_one("one").pid
+    assert world.find_instance("one").run.pid == world.find_one("one").pid
     assert world.list_starts("one") == [1]
+
+
+@simulated
+async def test_a_process_that_runs_already_is_adopted_and_then_kept_running(world):
+    process = world.processes.create(2, "serve", "one", None)
+    running = 2, world.state.view.boot_of(2), process.pid
+    world.apply(Register([KeptProgram("one", "serve", ("one",))], [Slot(program="one")], running))
+    await world.settle()
+    assert (world.find_instance("one").run.pid, world.list_starts("one")) == (process.pid, [])
+    kill(world, "one")
+    await world.settle()
+    assert (world.find_slot("one").errors, world.list_starts("one")) == (1, [2])
+
+
+@simulated
+async def test_a_slot_that_is_dropped_before_its_node_has_seen_it_is_released(world):
+    await world.kill_ssid(2)
+    world.register("one", favoured=2)
+    await world.settle()
+    assert world.find_instance("one").is_held
+    world.apply(Drop(frozenset({1}), kill=True))
+    await world.restart_ssid(2)
+    await world.settle()
+    assert (world.processes.living, world.state.keepalive.slots) == ([], ())
 
 
 @simulated

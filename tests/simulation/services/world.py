@@ -16,11 +16,13 @@ from simulation.services.ssid import Ssid
 from ssi.common.changes import Changes
 from ssi.node.cluster.state.init import SetEntries
 from ssi.node.cluster.state.inittab import parse_inittab
-from ssi.node.cluster.state.keepalive import Keepalive, RecordLoaded, Register
+from ssi.node.cluster.state.keepalive import Keepalive, RecordLoaded
 from ssi.node.cluster.state.program import KeptProgram
-from ssi.node.cluster.state.services import Give, Kind, Links, are_held
+from ssi.node.cluster.state.runs import Kind
+from ssi.node.cluster.state.services import Give, Register
 from ssi.node.cluster.state.slots import Slot
 from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.units import Links
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
 from support.operations import transmit
 from support.units import make_unit
@@ -127,7 +129,7 @@ class World:
         """The node's services end, and then the node."""
         self.set_state(node, NodeState.SHUTDOWN)
         await self.changes.wait_for(
-            lambda: not are_held(self.state.services, self.state.view, node, Kind.UNIT)
+            lambda: not self.state.runs.are_held(self.state.view, Kind.UNIT, node)
         )
         self.set_state(node, NodeState.GOINGDOWN)
         await self.ssids[node].engine.close()
@@ -150,9 +152,13 @@ class World:
     def register(self, name, path="serve", **options):
         self.apply(Register([KeptProgram(name, path, (name,), **options)], [Slot(program=name)]))
 
+    def find_instance(self, name):
+        instances = self.state.services.list_instances(self.state.view)
+        [instance] = (one for one in instances if one.program.name == name)
+        return instance
+
     def find_slot(self, name):
-        [slot] = (one for one in self.state.keepalive.slots if one.program == name)
-        return slot
+        return self.find_instance(name).slot
 
     def find_one(self, name):
         found = self.processes.find(name)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster's one init: its entries, runlevel, finished entries, and a shutdown under way."""
+"""The cluster's one init: its entries, runlevel, and a shutdown under way."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import enum
 
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Natural, Record
-from ssi.node.cluster.state.inittab import BEFORE, LEVELS, WAITED, Entry
+from ssi.node.cluster.state.inittab import LEVELS, Entry
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
@@ -41,14 +41,6 @@ class Shutdown(Record):
     phase: ShutdownPhase
 
 
-class Mark(Record):
-    """An entry that has been run to its end: on which node (0: for the cluster), in which life."""
-
-    entry: str
-    node: Natural
-    life: str
-
-
 class Init(Record):
     """The state of the cluster's init."""
 
@@ -58,7 +50,6 @@ class Init(Record):
     previous: str = ""
     turn: Natural = 0
     """Grows with each change of the runlevel."""
-    done: frozenset[Mark] = frozenset()
     shutdown: Shutdown | None = None
 
     @property
@@ -66,25 +57,9 @@ class Init(Record):
         """Whether a shutdown has begun, and is no longer only planned."""
         return self.shutdown is not None and self.shutdown.phase is not ShutdownPhase.PLANNED
 
-    def mark_for(self, entry: Entry, node: int, boot: str) -> Mark:
-        """Return the mark that says `entry` has been run, on `node` in its life `boot`."""
-        life = [] if entry.is_of_cluster else [boot]
-        if entry.action not in BEFORE:
-            life.append(str(self.turn))
-        return Mark(entry.id, 0 if entry.is_of_cluster else node, "/".join(life))
 
-    def has_waited(self, view: View, node: int, *, with_level: bool) -> bool:
-        """Return whether `node` has no entry of the boot, or of the runlevel, left to wait for."""
-        return all(
-            self.mark_for(entry, node, view.boot_of(node)) in self.done
-            for entry in self.entries
-            if entry.action in WAITED
-            and (entry.action in BEFORE or (with_level and entry.is_in(self.level)))
-            and (entry.is_of_cluster or entry.is_for(node, view.init_node))
-        )
-
-
-def _check_level(level: str) -> str:
+def check_level(level: str) -> str:
+    """Return `level`, or raise ProtocolError."""
     if level not in set(LEVELS):
         raise ProtocolError(f"{level!r:.40} is no runlevel")
     return level
@@ -97,35 +72,8 @@ class SetEntries(Operation[Init], kind="inittab"):
     level: str
 
     def apply(self, now: Init, _: View) -> Init:
-        level = now.level or _check_level(self.level)
+        level = now.level or check_level(self.level)
         return dataclasses.replace(now, entries=self.entries, level=level)
-
-
-class SetLevel(Operation[Init], kind="level"):
-    """Enter a runlevel."""
-
-    level: str
-
-    def apply(self, now: Init, _: View) -> Init:
-        if _check_level(self.level) == now.level:
-            return now
-        # Marks of the level that was left mean nothing any more.
-        kinds = {entry.id: entry.action for entry in now.entries}
-        done = frozenset(mark for mark in now.done if kinds.get(mark.entry) in BEFORE)
-        return dataclasses.replace(
-            now, level=self.level, previous=now.level, turn=now.turn + 1, done=done
-        )
-
-
-class Ran(Operation[Init], kind="ran"):
-    """An entry has run to its end."""
-
-    mark: Mark
-
-    def apply(self, now: Init, view: View) -> Init:
-        living = {*view.boots.values()}
-        ended = {m for m in now.done if m.node and m.life.partition("/")[0] not in living}
-        return dataclasses.replace(now, done=now.done - ended | {self.mark})
 
 
 class SetShutdown(Operation[Init], kind="shutdown"):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Keepalive's replicated state: registered programs, and the operations on their slots."""
+"""Keepalive's replicated state: registered programs, their slots, and the rule for restarts."""
 
 from __future__ import annotations
 
@@ -8,12 +8,19 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Annotated
 
 from ssi.common.errors import ProtocolError
-from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.operation import Operation, Positive
 from ssi.node.cluster.state.program import KeptProgram, Spread
-from ssi.node.cluster.state.slots import ENDS, MAX_SLOTS, UNKNOWN, Mode, Slot, SlotState
-from ssi.node.cluster.state.view import NodeState, View
+from ssi.node.cluster.state.runs import Run
+from ssi.node.cluster.state.slots import (
+    ENDS,
+    MAX_SLOTS,
+    Goal,
+    Mode,
+    ProgramExit,
+    Slot,
+)
+from ssi.node.cluster.state.view import View
 
 SlotCount = Annotated[int, range(1, MAX_SLOTS + 1)]
 
@@ -26,7 +33,6 @@ class Keepalive(Record):
     programs: Mapping[str, KeptProgram] = dataclasses.field(default_factory=dict)
     """The programs by their names."""
     slots: tuple[Slot, ...] = ()
-    runs: Natural = 0
     revision: Natural = 0
     """0 until the init node has read the registrations."""
     saved: Natural = 0
@@ -36,9 +42,9 @@ class Keepalive(Record):
         """Return the program of `slot`."""
         return self.programs[slot.program]
 
-    def find_run(self, run: int) -> Slot | None:
-        """Return the slot whose present run has that number."""
-        return next((slot for slot in self.slots if slot.run == run), None)
+    def find(self, name: str) -> Slot | None:
+        """Return the slot that has this name as a service."""
+        return next((slot for slot in self.slots if slot.name == name), None)
 
     def mates_of(self, slot: Slot) -> tuple[Slot, ...]:
         """Return the other slots in the group of `slot`."""
@@ -62,10 +68,9 @@ class Keepalive(Record):
         """Return the state with one more slot, which gets the lowest free number."""
         used = {other.number for other in self.slots}
         number = next(number for number in range(1, MAX_SLOTS + 2) if number not in used)
-        runs = self.runs + bool(slot.pid)
-        slot = dataclasses.replace(slot, number=number, run=runs if slot.pid else 0)
+        slot = dataclasses.replace(slot, number=number)
         slots = tuple(sorted((*self.slots, slot), key=lambda slot: slot.number))
-        return dataclasses.replace(self, slots=slots, runs=runs)
+        return dataclasses.replace(self, slots=slots)
 
     def remove(self, numbers: Collection[int]) -> Keepalive:
         """Return the state without the slots of these numbers."""
@@ -81,21 +86,71 @@ class Keepalive(Record):
         programs = {name: self.programs[name] for name in self.programs if name in used}
         return dataclasses.replace(self, programs=programs, slots=slots)
 
-    def order(
-        self, numbers: Collection[int], view: View, state: SlotState, idle: SlotState | None
-    ) -> Keepalive:
-        """Order slots to end by setting `state`; a slot that no node holds becomes `idle`."""
+    def order(self, numbers: Collection[int], goal: Goal) -> Keepalive:
+        """Return the state in which these slots have `goal`, unless they are being deregistered."""
         ordered = self
         for slot in self.slots:
-            if slot.number in numbers and slot.state is not SlotState.LEAVING:
-                then = state if slot.is_held(view) else idle or slot.state
-                ordered = ordered.put(dataclasses.replace(slot, state=then))
+            if slot.number in numbers and slot.goal is not Goal.LEAVING:
+                ordered = ordered.put(dataclasses.replace(slot, goal=goal))
         return ordered
 
+    # -- users' commands -------------------------------------------------------------------------
 
-def _find_held(now: Keepalive, run: int) -> Slot | None:
-    slot = now.find_run(run)
-    return slot if slot and slot.boot else None
+    def register(self, programs: Sequence[KeptProgram], slots: Sequence[Slot]) -> Keepalive:
+        """Return the state with all of these programs and slots, or with none."""
+        groups = {program.group for program in self.programs.values() if program.group}
+        if not self.revision or len(self.slots) + len(slots) > self.most:
+            return self
+        if any(one.name in self.programs or one.group in groups for one in programs):
+            return self
+        named = {**self.programs, **{one.name: one for one in programs}}
+        grown = dataclasses.replace(self, programs=named, revision=self.revision + 1)
+        for slot in slots:
+            grown = grown.add(slot)
+        return grown.tidy()
+
+    def list_dropped(self, numbers: Collection[int]) -> set[int]:
+        """Return the slots that go with these: a program for each node goes as a whole."""
+        whole = {
+            slot.program
+            for slot in self.slots
+            if slot.number in numbers and self.program_of(slot).spread is Spread.EACH
+        }
+        return {*numbers, *(slot.number for slot in self.slots if slot.program in whole)}
+
+    def clear(self, numbers: Collection[int]) -> Keepalive:
+        """Return the state in which these slots have no errors, and are not down."""
+        cleared = self
+        # A program that is down with its group restarts with the group.
+        mates = {m.number for s in self.slots if s.number in numbers for m in self.mates_of(s)}
+        for slot in self.slots:
+            if slot.number in numbers or (slot.number in mates and slot.goal is Goal.DOWN):
+                goal = Goal.START if slot.goal is Goal.DOWN else slot.goal
+                cleared = cleared.put(
+                    Slot(slot.number, slot.program, goal, last_died=slot.last_died)
+                )
+        return cleared
+
+    # -- restarts --------------------------------------------------------------------------------
+
+    def after_end(self, run: Run, end: ProgramExit | None, held: set[int]) -> Keepalive:
+        """Return the state after a run's end; `held` has the slots that living nodes hold."""
+        slot = self.find(run.name)
+        if slot is None:
+            raise ProtocolError(f"{run.name!r:.40} is no slot")
+        if slot.goal is Goal.LEAVING:
+            return self.remove({slot.number})
+        if end is None or slot.goal in ENDS:
+            return self.order(
+                {slot.number}, Goal.DOWN if slot.goal is Goal.ENDING else Goal.RESPAWN
+            )
+        program = self.program_of(slot)
+        slot = _judge(slot, program, run, end)
+        # A critical member's whole group restarts or stays down with that member.
+        mates = {mate.number for mate in self.mates_of(slot) if program.critical}
+        if slot.goal is Goal.DOWN:
+            return self.put(slot).order(mates & held, Goal.ENDING).order(mates - held, Goal.DOWN)
+        return self.put(slot).order(mates & held, Goal.SHUTDOWN)
 
 
 class RecordLoaded(Operation[Keepalive], kind="load"):
@@ -106,28 +161,7 @@ class RecordLoaded(Operation[Keepalive], kind="load"):
     def apply(self, now: Keepalive, _: View) -> Keepalive:
         if now.revision:
             return now
-        return dataclasses.replace(self.stored, runs=0, revision=1, saved=1).tidy()
-
-
-class Register(Operation[Keepalive], kind="register"):
-    """Add programs and their slots, all or none."""
-
-    STORES = True
-
-    programs: Sequence[KeptProgram]
-    slots: Sequence[Slot]
-
-    def apply(self, now: Keepalive, _: View) -> Keepalive:
-        groups = {program.group for program in now.programs.values() if program.group}
-        if not now.revision or len(now.slots) + len(self.slots) > now.most:
-            return now
-        if any(one.name in now.programs or one.group in groups for one in self.programs):
-            return now
-        programs = {**now.programs, **{one.name: one for one in self.programs}}
-        grown = dataclasses.replace(now, programs=programs, revision=now.revision + 1)
-        for slot in self.slots:
-            grown = grown.add(slot)
-        return grown.tidy()
+        return dataclasses.replace(self.stored, revision=1, saved=1).tidy()
 
 
 class Grow(Operation[Keepalive], kind="grow"):
@@ -138,154 +172,11 @@ class Grow(Operation[Keepalive], kind="grow"):
 
     def apply(self, now: Keepalive, _: View) -> Keepalive:
         mine = [slot for slot in now.slots if slot.program == self.program]
-        if len(mine) >= self.count or any(slot.state is SlotState.LEAVING for slot in mine):
+        if len(mine) >= self.count or any(slot.goal is Goal.LEAVING for slot in mine):
             return now
         if len(now.slots) >= now.most or self.program not in now.programs:
             return now
         return dataclasses.replace(now, revision=now.revision + 1).add(Slot(0, self.program))
-
-
-class Place(Operation[Keepalive], kind="place"):
-    """Give a slot to a node, which starts or follows the process; `run` is the previous run."""
-
-    slot: Positive
-    run: Natural
-    node: NodeNumber
-    boot: str
-    follow: bool = False
-
-    def apply(self, now: Keepalive, view: View) -> Keepalive:
-        slot = next((slot for slot in now.slots if slot.number == self.slot), None)
-        if slot is None or slot.run != self.run or slot.is_held(view) or now.mode is not Mode.ON:
-            return now
-        if slot.state in {*ENDS, SlotState.DOWN}:
-            return now
-        if view.state_of(self.node) is not NodeState.UP or view.boot_of(self.node) != self.boot:
-            return now
-        if self.follow:
-            state, pid = SlotState.OK, slot.pid
-        else:
-            state = SlotState.START if slot.state is SlotState.START else SlotState.RESPAWN
-            pid = 0
-        return _add_run(now, dataclasses.replace(slot, state=state, pid=pid), self.node, self.boot)
-
-
-class Moved(Operation[Keepalive], kind="moved"):
-    """Give a slot to the node to which its process has moved; a new run follows the process."""
-
-    run: Positive
-    node: NodeNumber
-    boot: str
-
-    def apply(self, now: Keepalive, _: View) -> Keepalive:
-        slot = _find_held(now, self.run)
-        return _add_run(now, slot, self.node, self.boot) if slot else now
-
-
-class Started(Operation[Keepalive], kind="started"):
-    """Record the process of a run."""
-
-    run: Positive
-    pid: Positive
-    start_time: Natural
-    state: SlotState
-    time: float
-
-    def apply(self, now: Keepalive, _: View) -> Keepalive:
-        if self.state not in {SlotState.OK, SlotState.DAEMONIZE}:
-            raise ProtocolError(f"a process that starts in the state {self.state}")
-        slot = _find_held(now, self.run)
-        if slot is None:
-            return now
-        return now.put(
-            dataclasses.replace(
-                slot,
-                state=slot.state if slot.state in ENDS else self.state,
-                pid=self.pid,
-                start_time=self.start_time,
-                started=slot.started if slot.pid and slot.started else self.time,
-            )
-        )
-
-
-class Ended(Operation[Keepalive], kind="ended"):
-    """Record the end of a run; `left` if the end was requested, or caused by the run's node."""
-
-    run: Positive
-    status: Annotated[int, range(UNKNOWN, 256)]
-    time: float
-    left: bool
-
-    def apply(self, now: Keepalive, view: View) -> Keepalive:
-        slot = _find_held(now, self.run)
-        if slot is None:
-            return now
-        free = dataclasses.replace(slot, boot="", pid=0, start_time=0)
-        match slot.state:
-            case SlotState.LEAVING:
-                return now.remove({slot.number})
-            case SlotState.ENDING:
-                return now.put(dataclasses.replace(free, state=SlotState.DOWN))
-        if slot.state is SlotState.SHUTDOWN or self.left:
-            return now.put(dataclasses.replace(free, state=SlotState.DEAD))
-        program = now.program_of(slot)
-        ended = _judge(free, program, self.status, self.time)
-        if not slot.start_time or self.time - slot.started < program.respawn_s:
-            # A program that ends within its respawn time waits that long for its restart.
-            ended = dataclasses.replace(ended, wait_until=self.time + program.respawn_s)
-        left = now.put(ended)
-        return _end_mates(left, ended, view) if program.critical else left
-
-
-class Drop(Operation[Keepalive], kind="drop"):
-    """Deregister slots; with `kill` their programs are stopped first."""
-
-    slots: frozenset[Positive]
-    kill: bool
-
-    def apply(self, now: Keepalive, view: View) -> Keepalive:
-        # A program that runs on each node is deregistered as a whole.
-        whole = {
-            slot.program
-            for slot in now.slots
-            if slot.number in self.slots and now.program_of(slot).spread is Spread.EACH
-        }
-        numbers = self.slots | {slot.number for slot in now.slots if slot.program in whole}
-        held = {slot.number for slot in now.slots if self.kill and slot.is_held(view)} & numbers
-        return now.order(held, view, SlotState.LEAVING, None).remove(numbers - held)
-
-
-class Clear(Operation[Keepalive], kind="clear"):
-    """Forget errors, and restart programs that are down; with `kill` also running programs."""
-
-    slots: frozenset[Positive]
-    kill: bool
-
-    def apply(self, now: Keepalive, view: View) -> Keepalive:
-        cleared = now
-        # A program that is down with its group restarts with the group.
-        mates = {m.number for s in now.slots if s.number in self.slots for m in now.mates_of(s)}
-        for slot in now.slots:
-            if slot.number in self.slots or (slot.number in mates and slot.state is SlotState.DOWN):
-                state = SlotState.START if slot.state is SlotState.DOWN else slot.state
-                cleared = cleared.put(
-                    dataclasses.replace(
-                        slot, state=state, errors=0, first_died=0.0, wait_until=0.0, rejected=()
-                    )
-                )
-        return cleared.order(self.slots if self.kill else (), view, SlotState.SHUTDOWN, None)
-
-
-class SetMode(Operation[Keepalive], kind="mode"):
-    """Start or stop keepalive; with `kill` all programs are stopped."""
-
-    mode: Mode
-    kill: bool
-
-    def apply(self, now: Keepalive, view: View) -> Keepalive:
-        changed = dataclasses.replace(now, mode=self.mode, revision=now.revision + 1)
-        numbers = {slot.number for slot in now.slots if self.kill}
-        return changed.order(numbers, view, SlotState.SHUTDOWN, None)
 
 
 class Limit(Operation[Keepalive], kind="limit"):
@@ -306,30 +197,21 @@ class RecordSaved(Operation[Keepalive], kind="saved"):
         return dataclasses.replace(now, saved=max(now.saved, self.revision))
 
 
-def _add_run(now: Keepalive, slot: Slot, node: int, boot: str) -> Keepalive:
-    placed = dataclasses.replace(slot, run=now.runs + 1, node=node, boot=boot, start_time=0)
-    return dataclasses.replace(now.put(placed), runs=now.runs + 1)
-
-
-def _end_mates(now: Keepalive, slot: Slot, view: View) -> Keepalive:
-    """Stop a critical member's whole group, which restarts or stays down with that member."""
-    down = slot.state is SlotState.DOWN
-    numbers = {mate.number for mate in now.mates_of(slot)}
-    state, idle = (SlotState.ENDING, SlotState.DOWN) if down else (SlotState.SHUTDOWN, None)
-    return now.order(numbers, view, state, idle)
-
-
-def _judge(slot: Slot, program: KeptProgram, status: int, time: float) -> Slot:
+def _judge(slot: Slot, program: KeptProgram, run: Run, end: ProgramExit) -> Slot:
     """Return the slot after an unrequested end of its program."""
+    status, time = end.status, end.time
     anew = not slot.errors or time - slot.first_died > program.probation_s
     errors = 1 if anew else slot.errors + 1
     too_many = errors >= program.max_errors
-    refused = (*(node for node in slot.rejected if node != slot.node), slot.node)
+    refused = (*(node for node in slot.rejected if node != run.node), run.node)
+    # A program that ends within its respawn time waits that long for its restart.
+    is_early = not end.has_started or time - run.started < program.respawn_s
     return dataclasses.replace(
         slot,
         errors=errors,
         first_died=time if anew else slot.first_died,
         last_died=time,
-        state=SlotState.DOWN if too_many or status == program.down else SlotState.DEAD,
+        wait_until=time + program.respawn_s if is_early else slot.wait_until,
+        goal=Goal.DOWN if too_many or status == program.down else Goal.RESPAWN,
         rejected=refused if status == program.reject else (),
     )

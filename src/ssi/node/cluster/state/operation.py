@@ -22,7 +22,7 @@ class Operation(wire.Record, Generic[P]):
     """The base of operations on the part P: class Cancel(Operation[Init], kind="cancel")."""
 
     PART: ClassVar[str]
-    """The field of State that has the type P: P's name in lower case."""
+    """The attribute of State that has the type P: P's name in lower case."""
     STORES: ClassVar[bool] = False
     """Whether the operation stores a user's data, and so must keep to the state's budget."""
 

@@ -1,155 +1,162 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which units are enabled, what users have ordered, and which services each node holds."""
+"""The operations that read or change runs, together with what is wanted of each kind."""
 
 from __future__ import annotations
 
-import dataclasses
-import enum
-import re
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural, Record
-from ssi.node.cluster.state.operation import Operation
-from ssi.node.cluster.state.view import View
-
-MAX_UNITS = 400
-"""All units must fit one message of corosync."""
-
-BY_BOOT = 1
-"""The serial number of the start that an enabled unit gets without an order."""
-
-
-def is_unit_name(name: str) -> bool:
-    """Return whether a unit may be called `name`."""
-    return re.fullmatch(r"[\w:\\-][\w:.\\@+-]{0,199}\.[a-z]+", name, re.ASCII) is not None
+from ssi.common.wire import Value
+from ssi.node.cluster.state.init import Init, check_level
+from ssi.node.cluster.state.inittab import BEFORE
+from ssi.node.cluster.state.keepalive import Keepalive
+from ssi.node.cluster.state.operation import Operation, Positive
+from ssi.node.cluster.state.program import KeptProgram
+from ssi.node.cluster.state.runs import Active, Kind, Order, Run, Runs, Verb
+from ssi.node.cluster.state.slots import Goal, Instance, Mode, ProgramExit, Slot
+from ssi.node.cluster.state.units import MAX_UNITS, Links, Units, is_unit_name, list_conflicting
+from ssi.node.cluster.state.view import NodeState, View
 
 
-class Kind(enum.StrEnum):
-    """Where a service comes from."""
+class Services(Value):
+    """Four parts of the state, which one operation may change together."""
 
-    UNIT = "unit"
-    ENTRY = "entry"
-    """A line of inittab.ssi."""
-    SLOT = "slot"
-    """An instance of a program of keepalive."""
+    runs: Runs
+    init: Init
+    units: Units
+    keepalive: Keepalive
 
-
-class Verb(enum.StrEnum):
-    """What an order asks of a unit."""
-
-    START = "start"
-    RESTART = "restart"
-    STOP = "stop"
-
-
-class Active(enum.StrEnum):
-    """systemd's ActiveState."""
-
-    ACTIVE = "active"
-    RELOADING = "reloading"
-    ACTIVATING = "activating"
-    DEACTIVATING = "deactivating"
-    FAILED = "failed"
-    INACTIVE = "inactive"
+    def list_instances(self, view: View) -> list[Instance]:
+        """Return each slot with its program and its last run."""
+        instances = []
+        for slot in self.keepalive.slots:
+            run = self.runs.find_assigned(Kind.SLOT, slot.name) or _make_unassigned(
+                Kind.SLOT, slot.name
+            )
+            instances.append(
+                Instance(slot, self.keepalive.program_of(slot), run, run.is_held(view))
+            )
+        return instances
 
 
-class Links(Record):
-    """A unit's relations to other units."""
-
-    after: tuple[str, ...] = ()
-    before: tuple[str, ...] = ()
-    needs: tuple[str, ...] = ()
-    """The unit does not start if one of these has failed to start before it."""
-    follows: tuple[str, ...] = ()
-    """The unit stops and restarts with these."""
-    beside: str = ""
-    """A socket runs on the nodes of this service."""
-    is_early: bool = False
-    """Whether the unit prepares a node: it runs on each node, before the other units."""
-    conflicts: tuple[str, ...] = ()
+def _make_unassigned(kind: Kind, name: str) -> Run:
+    return Run(kind, name, 0, "", Active.INACTIVE)
 
 
-def list_conflicting(links: Mapping[str, Links], names: Collection[str]) -> set[str]:
-    """Return the units that a start of `names` stops; either of two units may name the other."""
-    named = {other for name in links.keys() & names for other in links[name].conflicts}
-    naming = {name for name, its in links.items() if not {*its.conflicts}.isdisjoint(names)}
-    return (named | naming).difference(names)
+def _list_held_slots(now: Services, view: View) -> set[int]:
+    return {one.slot.number for one in now.list_instances(view) if one.is_held}
 
 
-class Order(Record):
-    """The last order for a unit. A node carries out each serial number once."""
-
-    verb: Verb
-    serial: Natural = 0
-    level: str = ""
-    """The runlevel in which the order was given."""
+def _set_keepalive(now: Services, keepalive: Keepalive) -> Services:
+    """A slot's run goes with the slot."""
+    names = {slot.name for slot in keepalive.slots}
+    runs = now.runs.keep(lambda one: one.kind is not Kind.SLOT or one.name in names)
+    return replace(now, runs=runs, keepalive=keepalive)
 
 
-class Report(Record):
-    """A service's state on one node. The node *holds* the service while processes may exist."""
-
-    name: str
-    node: NodeNumber
-    boot: str
-    state: Active
-    serial: Natural = 0
-    """The last start or restart that the node has taken up."""
-    wanted: bool = False
-    pending: bool = False
-    """Whether that start is still under way."""
-    ok: bool = True
-    kind: Kind = Kind.UNIT
-    taken: float = 0.0
-    """When the node took the service: an earlier report, whose release is under way, differs."""
-
-    @property
-    def holds(self) -> bool:
-        """Whether another node must wait before it takes the service over."""
-        return self.state not in {Active.INACTIVE, Active.FAILED}
-
-
-class Services(Record):
-    """All units that are enabled or have been ordered, and the reports about all services."""
-
-    links: Mapping[str, Links] = dataclasses.field(default_factory=dict)
-    enabled: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """The runlevels of each unit that a boot starts."""
-    orders: Mapping[str, Order] = dataclasses.field(default_factory=dict)
-    reports: tuple[Report, ...] = ()
-    serial: Natural = BY_BOOT
-
-    def list_reports(
-        self, view: View, name: str | None = None, kind: Kind | None = Kind.UNIT
-    ) -> list[Report]:
-        """Return the reports of living nodes; None stands for any name, or any kind."""
-        boots = view.boots
-        return [
-            one
-            for one in self.reports
-            if name in (None, one.name)
-            and kind in (None, one.kind)
-            and boots.get(one.node) == one.boot
-        ]
-
-
-def _tidy(now: Services, view: View) -> Services:
-    """Return `now` without the units that nothing refers to; raises ProtocolError."""
-    reports = now.list_reports(view)
-    used = {*now.enabled, *(one.name for one in reports if one.state is not Active.INACTIVE)}
-    used |= {name for name, order in now.orders.items() if order.verb is not Verb.STOP}
+def _set_units(now: Services, units: Units, view: View) -> Services:
+    """The units that nothing refers to are left out; raises ProtocolError."""
+    runs = now.runs.select(view, Kind.UNIT)
+    used = {*units.enabled, *(one.name for one in runs if one.state is not Active.INACTIVE)}
+    used |= {name for name, order in units.orders.items() if order.verb is not Verb.STOP}
     if len(used) > MAX_UNITS or not all(map(is_unit_name, used)):
         raise ProtocolError(f"{len(used)} units, or a wrong name among them")
-    # A user's command may still wait for the report of a unit that has ended.
-    kept = [one for one in reports if one.name in used or one in reports[-MAX_UNITS:]]
-    kept += (one for one in now.reports if one.kind is not Kind.UNIT)
-    return dataclasses.replace(
-        now,
-        links={name: links for name, links in now.links.items() if name in used},
-        orders={name: order for name, order in now.orders.items() if name in used},
-        reports=tuple(kept),
+    # A user's command may still wait for the run of a unit that has ended.
+    stale = {one.key for one in runs[:-MAX_UNITS] if one.name not in used}
+    units = replace(
+        units,
+        links={name: links for name, links in units.links.items() if name in used},
+        orders={name: order for name, order in units.orders.items() if name in used},
     )
+    return replace(now, units=units, runs=now.runs.keep(lambda one: one.key not in stale))
+
+
+# -- runs ------------------------------------------------------------------------------------------
+
+
+class Reported(Operation[Services], kind="report"):
+    """A run has changed. If it has ended, its kind decides what is wanted from now on."""
+
+    run: Run
+    once: bool = False
+    """Whether this is a unit that no other node is to run."""
+    exit: ProgramExit | None = None
+    """How a slot's program has ended, if nobody has asked for that."""
+
+    def apply(self, now: Services, view: View) -> Services:
+        run = self.run
+        if run.kind.is_assigned and not now.runs.is_present(run):
+            return now
+        now = replace(now, runs=now.runs.put(run, view))
+        if run.holds:
+            return now
+        if run.kind is Kind.SLOT:
+            held = _list_held_slots(now, view)
+            return _set_keepalive(now, now.keepalive.after_end(run, self.exit, held))
+        return replace(now, units=now.units.after_end(run)) if self.once else now
+
+
+class Assign(Operation[Services], kind="assign"):
+    """Give a service to a node, which starts it, or follows the process of the `former` run."""
+
+    former: Run
+    node: NodeNumber
+    boot: str
+    follow: bool = False
+
+    def apply(self, now: Services, view: View) -> Services:
+        kind, name = self.former.kind, self.former.name
+        last = now.runs.find_assigned(kind, name) or _make_unassigned(kind, name)
+        if last.serial != self.former.serial or last.is_held(view):
+            return now
+        if view.state_of(self.node) is not NodeState.UP or view.boot_of(self.node) != self.boot:
+            return now
+        slot = now.keepalive.find(name)
+        if slot is None or not slot.is_wanted or now.keepalive.mode is not Mode.ON:
+            return now
+        if last.pid:
+            now = replace(now, keepalive=now.keepalive.put(replace(slot, goal=Goal.RESPAWN)))
+        pid = last.pid if self.follow else 0
+        run = replace(last.release(), node=self.node, boot=self.boot, pid=pid)
+        return replace(now, runs=now.runs.assign(run, view))
+
+
+class HandOver(Operation[Services], kind="hand-over"):
+    """The process of an assigned run has moved; a new run follows it on its node."""
+
+    run: Run
+    node: NodeNumber
+    boot: str
+
+    def apply(self, now: Services, view: View) -> Services:
+        if not now.runs.is_present(self.run):
+            return now
+        run = replace(self.run, node=self.node, boot=self.boot)
+        return replace(now, runs=now.runs.assign(run, view))
+
+
+# -- entries ---------------------------------------------------------------------------------------
+
+
+class SetLevel(Operation[Services], kind="level"):
+    """Enter a runlevel."""
+
+    level: str
+
+    def apply(self, now: Services, _: View) -> Services:
+        init = now.init
+        if check_level(self.level) == init.level:
+            return now
+        # Only the entries of the boot stay completed.
+        lasting = {entry.id for entry in init.entries if entry.action in BEFORE}
+        runs = now.runs.keep(lambda one: not one.is_completed or one.name in lasting)
+        init = replace(init, level=self.level, previous=init.level, turn=init.turn + 1)
+        return replace(now, runs=runs, init=init)
+
+
+# -- units -----------------------------------------------------------------------------------------
 
 
 class SetEnabled(Operation[Services], kind="enabled"):
@@ -160,12 +167,12 @@ class SetEnabled(Operation[Services], kind="enabled"):
     reset: tuple[str, ...] = ()
 
     def apply(self, now: Services, view: View) -> Services:
-        orders = {name: order for name, order in now.orders.items() if name not in self.reset}
-        links = {**now.links, **self.links}
-        starting = self.enabled.keys() - now.enabled.keys() - orders.keys()
+        orders = {name: order for name, order in now.units.orders.items() if name not in self.reset}
+        links = {**now.units.links, **self.links}
+        starting = self.enabled.keys() - now.units.enabled.keys() - orders.keys()
         orders |= dict.fromkeys(sorted(list_conflicting(links, starting)), Order(Verb.STOP))
-        return _tidy(
-            dataclasses.replace(now, enabled=self.enabled, links=links, orders=orders), view
+        return _set_units(
+            now, replace(now.units, enabled=self.enabled, links=links, orders=orders), view
         )
 
 
@@ -177,41 +184,68 @@ class Give(Operation[Services], kind="give"):
     level: str
 
     def apply(self, now: Services, view: View) -> Services:
-        serial = now.serial + 1
-        links = {**now.links, **self.links}
+        serial = now.units.serial + 1
+        links = {**now.units.links, **self.links}
         # Here too, since another node may have started a conflicting unit at the same time.
         started = [name for name, verb in self.verbs.items() if verb is not Verb.STOP]
         verbs = dict.fromkeys(sorted(list_conflicting(links, started)), Verb.STOP) | {**self.verbs}
         given = {name: Order(verb, serial, self.level) for name, verb in verbs.items()}
-        orders = {**now.orders, **given}
-        return _tidy(dataclasses.replace(now, links=links, orders=orders, serial=serial), view)
+        orders = {**now.units.orders, **given}
+        return _set_units(now, replace(now.units, links=links, orders=orders, serial=serial), view)
 
 
-class Reported(Operation[Services], kind="report"):
-    """A service's state has changed on a node; `once` for a unit that no other node is to run."""
+# -- slots -----------------------------------------------------------------------------------------
 
-    report: Report
-    once: bool = False
+
+class Register(Operation[Services], kind="register"):
+    """Add programs and their slots, all or none."""
+
+    STORES = True
+
+    programs: Sequence[KeptProgram]
+    slots: Sequence[Slot]
+    running: tuple[NodeNumber, str, Positive] | None = None
+    """The node, its boot ID and the PID, if the only slot's program runs already."""
 
     def apply(self, now: Services, view: View) -> Services:
-        new, orders = self.report, dict(now.orders)
-        reports = [
-            one
-            for one in now.list_reports(view, kind=None)
-            if (one.name, one.node, one.kind) != (new.name, new.node, new.kind)
-        ]
-        if new.holds or new.kind is Kind.UNIT:  # only systemctl asks for a service that has ended
-            reports.append(new)
-        # A job that has ended, as a timer's, must not run again on the next node.
-        has_ended = self.once and new.wanted and not new.holds and new.name not in now.enabled
-        if has_ended and new.name in orders and orders[new.name].serial == new.serial:
-            del orders[new.name]
-        return dataclasses.replace(now, orders=orders, reports=tuple(reports))
+        keepalive, runs = now.keepalive.register(self.programs, self.slots), now.runs
+        new = (slot for slot in keepalive.slots if slot.program not in now.keepalive.programs)
+        if self.running and (slot := next(new, None)):
+            node, boot, pid = self.running
+            runs = runs.assign(Run(Kind.SLOT, slot.name, node, boot, Active.ACTIVE, pid=pid), view)
+        return replace(now, runs=runs, keepalive=keepalive)
 
 
-def are_held(
-    services: Services, view: View, node: int | None = None, kind: Kind | None = None
-) -> bool:
-    """Return whether `node`, or any living node, holds a service of `kind`, or of any kind."""
-    reports = services.list_reports(view, kind=kind)
-    return any(one.holds and node in {None, one.node} for one in reports)
+class Drop(Operation[Services], kind="drop"):
+    """Deregister slots; with `kill` their programs are stopped first."""
+
+    slots: frozenset[Positive]
+    kill: bool
+
+    def apply(self, now: Services, view: View) -> Services:
+        numbers = now.keepalive.list_dropped(self.slots)
+        held = _list_held_slots(now, view) & numbers if self.kill else set()
+        return _set_keepalive(now, now.keepalive.order(held, Goal.LEAVING).remove(numbers - held))
+
+
+class Clear(Operation[Services], kind="clear"):
+    """Forget errors, and restart programs that are down; with `kill` also running programs."""
+
+    slots: frozenset[Positive]
+    kill: bool
+
+    def apply(self, now: Services, view: View) -> Services:
+        held = _list_held_slots(now, view) & self.slots if self.kill else set()
+        return replace(now, keepalive=now.keepalive.clear(self.slots).order(held, Goal.SHUTDOWN))
+
+
+class SetMode(Operation[Services], kind="mode"):
+    """Start or stop keepalive; with `kill` all programs are stopped."""
+
+    mode: Mode
+    kill: bool
+
+    def apply(self, now: Services, view: View) -> Services:
+        changed = replace(now.keepalive, mode=self.mode, revision=now.keepalive.revision + 1)
+        held = _list_held_slots(now, view) if self.kill else set()
+        return replace(now, keepalive=changed.order(held, Goal.SHUTDOWN))

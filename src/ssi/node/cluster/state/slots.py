@@ -1,17 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The slots of keepalive: one for each instance of a registered program.
-
-The node that runs a slot's program holds the slot, from before the start until after the end. Each
-run has a number of its own, so an operation about a former run changes nothing.
-"""
+"""The slots of keepalive: one for each instance of a registered program."""
 
 from __future__ import annotations
 
 import enum
+from typing import Annotated
 
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural, Record
-from ssi.node.cluster.state.view import View
+from ssi.common.wire import Natural, Record, Value
+from ssi.node.cluster.state.program import KeptProgram
+from ssi.node.cluster.state.runs import Run
 
 MAX_SLOTS = 200
 """All slots, with their programs, must fit one message of corosync."""
@@ -30,17 +28,12 @@ class Mode(enum.StrEnum):
     """As QUIESCED, but the mode lasts beyond the cluster's next start."""
 
 
-class SlotState(enum.StrEnum):
-    """The state of an instance."""
+class Goal(enum.StrEnum):
+    """What is wanted of a slot."""
 
     START = "start"
-    """The program waits for a node, or is being started there."""
-    OK = "ok"
-    DAEMONIZE = "daemonize"
-    """The first process has exited with status 0; one of its descendants is the program now."""
-    DEAD = "dead"
-    """The program has ended, and is to run again."""
     RESPAWN = "respawn"
+    """As START, for a program that has run before."""
     SHUTDOWN = "shutdown"
     """The program is being stopped, and is to run again."""
     ENDING = "ending"
@@ -51,40 +44,75 @@ class SlotState(enum.StrEnum):
     """The program stays down until an administrator clears the slot."""
 
 
-ENDS = frozenset({SlotState.SHUTDOWN, SlotState.ENDING, SlotState.LEAVING})
+class SlotState(enum.StrEnum):
+    """The state of an instance, as users see it: its goal, or what its run has reached."""
+
+    START = "start"
+    """The program waits for a node, or is being started there."""
+    OK = "ok"
+    DAEMONIZE = "daemonize"
+    """The first process has exited with status 0; one of its descendants is the program now."""
+    DEAD = "dead"
+    """The program has ended, and is to run again."""
+    RESPAWN = "respawn"
+    SHUTDOWN = "shutdown"
+    ENDING = "ending"
+    LEAVING = "leaving"
+    DOWN = "down"
+
+
+ENDS = frozenset({Goal.SHUTDOWN, Goal.ENDING, Goal.LEAVING})
 
 
 class Slot(Record):
-    """An instance of a program."""
+    """A wanted instance of a program, and its errors."""
 
     number: Natural = 0
     program: str = ""
     """The registration's name."""
-    state: SlotState = SlotState.START
-    run: Natural = 0
-    node: Natural = 0
-    """The node where the program runs, or ran last."""
-    boot: str = ""
-    """That node's boot ID; empty while no node holds the slot."""
-    pid: Natural = 0
-    start_time: Natural = 0
-    """When that process began, in its node's ticks: PID and time identify a process."""
+    goal: Goal = Goal.START
     errors: Natural = 0
     """Errors within the probation period that began at `first_died`."""
-    started: float = 0.0
     first_died: float = 0.0
     last_died: float = 0.0
     wait_until: float = 0.0
-    """The earliest time for the next start; these four fields are Unix times in seconds."""
+    """The earliest time for the next start; these three fields are Unix times in seconds."""
     rejected: tuple[NodeNumber, ...] = ()
     """Nodes that the program refused to run on."""
 
-    def is_held(self, view: View) -> bool:
-        """Return whether a living node holds the slot."""
-        return bool(self.boot) and view.is_alive(self.node, self.boot)
+    @property
+    def name(self) -> str:
+        """The slot's name as a service."""
+        return f"{self.program}.{self.number}"
 
-    def state_in(self, view: View) -> SlotState:
-        """Return the slot's state, given that its node may be dead."""
-        if self.boot and not self.is_held(view) and self.state is not SlotState.DOWN:
+    @property
+    def is_wanted(self) -> bool:
+        """Whether the program is to run now."""
+        return self.goal in {Goal.START, Goal.RESPAWN}
+
+
+class ProgramExit(Record):
+    """An end of a slot's program that nobody has asked for."""
+
+    status: Annotated[int, range(UNKNOWN, 256)]
+    time: float
+    has_started: bool
+
+
+class Instance(Value):
+    """A slot with its program and its last run, whose node is 0 before the first assignment."""
+
+    slot: Slot
+    program: KeptProgram
+    run: Run
+    is_held: bool
+
+    @property
+    def state(self) -> SlotState:
+        """The state that users see."""
+        goal = self.slot.goal
+        if not self.is_held and goal is not Goal.DOWN and (self.run.holds or goal is Goal.RESPAWN):
             return SlotState.DEAD
-        return self.state
+        if self.slot.is_wanted and self.run.pid:
+            return SlotState.DAEMONIZE if self.run.daemonizes else SlotState.OK
+        return SlotState(goal.value)

@@ -17,8 +17,10 @@ from ssi.node.cluster.state.mounts import Mounts
 from ssi.node.cluster.state.objects import Objects
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.registers import Registers
+from ssi.node.cluster.state.runs import Runs
 from ssi.node.cluster.state.services import Services
 from ssi.node.cluster.state.timeline import Timeline
+from ssi.node.cluster.state.units import Units
 from ssi.node.cluster.state.view import View
 
 BUDGET = 2 << 20
@@ -33,7 +35,8 @@ class State(Record):
     init: Init = dataclasses.field(default_factory=Init)
     registers: Registers = dataclasses.field(default_factory=Registers)
     objects: Objects = dataclasses.field(default_factory=Objects)
-    services: Services = dataclasses.field(default_factory=Services)
+    runs: Runs = dataclasses.field(default_factory=Runs)
+    units: Units = dataclasses.field(default_factory=Units)
     keepalive: Keepalive = dataclasses.field(default_factory=Keepalive)
     listeners: Listeners = dataclasses.field(default_factory=Listeners)
     addresses: Addresses = dataclasses.field(default_factory=Addresses)
@@ -41,14 +44,20 @@ class State(Record):
     mounts: Mounts = dataclasses.field(default_factory=Mounts)
     timeline: Timeline = dataclasses.field(default_factory=Timeline)
 
+    @property
+    def services(self) -> Services:
+        """The runs, with what is wanted of each kind of service."""
+        return Services(self.runs, self.init, self.units, self.keepalive)
+
     def apply(self, operation: Operation[Any]) -> State:
         """Return the state after an operation, or raise ProtocolError."""
         changed = operation.apply(getattr(self, operation.PART), self.view)
         parts = {operation.PART: changed}
         if isinstance(changed, View):
             parts["timeline"] = self.timeline.follow_view(self.view, changed)
-        elif isinstance(changed, Keepalive):
-            parts["timeline"] = self.timeline.follow_keepalive(self.keepalive, changed, self.view)
+        elif isinstance(changed, Services):
+            parts = dict(vars(changed))
+            parts["timeline"] = self.timeline.follow_runs(self.runs, changed, self.view)
         return dataclasses.replace(self, **parts)
 
     def has_room(self, operation: Operation[Any], size: int) -> bool:

@@ -9,8 +9,9 @@ from ssi.common.events import Event, Kind
 from ssi.common.nodes import NodeNumber, fold_nodes
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Record
-from ssi.node.cluster.state.keepalive import Keepalive
 from ssi.node.cluster.state.operation import Operation, Positive
+from ssi.node.cluster.state.runs import Runs
+from ssi.node.cluster.state.services import Services
 from ssi.node.cluster.state.view import NodeState, View
 
 REMEMBERED = 100
@@ -41,16 +42,19 @@ class Timeline(Record):
             return timeline.add(Event(0, time, now.number, Kind.TAKEOVER, node, text, former))
         return timeline
 
-    def follow_keepalive(self, before: Keepalive, now: Keepalive, view: View) -> Timeline:
+    def follow_runs(self, before: Runs, now: Services, view: View) -> Timeline:
         """Return the timeline with the program that keepalive has given to another node."""
-        nodes = {slot.number: slot.node for slot in before.slots if not slot.is_held(view)}
-        slot = now.find_run(now.runs) if now.runs > before.runs else None
-        if not slot or (former := nodes.get(slot.number, 0)) in {0, slot.node}:
+        if now.runs.assignments == before.assignments:
             return self
-        text = f"node{slot.node} took over {now.program_of(slot).path} from node{former}"
+        new = max(now.list_instances(view), key=lambda one: one.run.serial)
+        last = before.find_assigned(new.run.kind, new.run.name)
+        if not last or last.is_held(view) or last.node == new.run.node:
+            return self
+        node, former = new.run.node, last.node
+        text = f"node{node} took over {new.program.path} from node{former}"
         # The program has ended, or its node has.
-        time = max(slot.last_died, view.nodes[former].since if former in view.nodes else 0.0)
-        return self.add(Event(0, time, view.number, Kind.TAKEOVER, slot.node, text, former))
+        time = max(new.slot.last_died, view.nodes[former].since if former in view.nodes else 0.0)
+        return self.add(Event(0, time, view.number, Kind.TAKEOVER, node, text, former))
 
     def add(self, event: Event) -> Timeline:
         """Return the timeline with `event`, which gets the next number."""

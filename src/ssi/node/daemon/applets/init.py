@@ -10,8 +10,9 @@ import time
 
 from ssi.common.errors import SsiError, TimedOut, UsageError
 from ssi.common.nodes import parse_node
-from ssi.node.cluster.state.init import How, SetLevel, SetShutdown, Shutdown, ShutdownPhase
+from ssi.node.cluster.state.init import How, SetShutdown, Shutdown, ShutdownPhase
 from ssi.node.cluster.state.inittab import LEVELS
+from ssi.node.cluster.state.services import SetLevel
 from ssi.node.cluster.state.view import NodeState, View
 from ssi.node.daemon.applets.command import (
     COMMIT_S,

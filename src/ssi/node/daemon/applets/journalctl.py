@@ -145,7 +145,7 @@ async def _journalctl(call: Invocation) -> int:
         raise SsiError("only root and the group adm may read the logs")
     if options.sync or options.flush:
         return 0
-    known = call.cluster.state.services.links
+    known = call.cluster.state.units.links
     units, zone = await in_userland(lambda: (_load(options.unit, known), read_zone()))
     since, until = (_parse_time(text, zone) for text in (options.since, options.until))
     if options.boot:

@@ -6,9 +6,9 @@ from __future__ import annotations
 from ssi.common.nodes import fold_nodes
 from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
 from ssi.node.services.units.catalog import Catalog, complete_name
+from ssi.node.services.units.demand import list_unit_nodes
 from ssi.node.services.units.execution import name_user
 from ssi.node.services.units.orders import propose_enabled
-from ssi.node.services.units.plan import list_nodes
 from ssi.node.userland.inside import in_userland
 
 
@@ -33,5 +33,5 @@ async def _servicenodes(call: Invocation) -> int:
         unit = await in_userland(lambda: Catalog(scripts=False).load(name))
         await call.output.write(f"{name_user(unit) if unit.flag('DynamicUser') else ''}\n")
     else:
-        await call.output.write(f"{fold_nodes(list_nodes(call.cluster.state, name))}\n")
+        await call.output.write(f"{fold_nodes(list_unit_nodes(call.cluster.state, name))}\n")
     return 0

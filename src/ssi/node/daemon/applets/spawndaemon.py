@@ -8,9 +8,9 @@ import json
 from collections.abc import Callable
 
 from ssi.common.errors import SsiError, UsageError
-from ssi.node.cluster.state.keepalive import Clear, Keepalive, Limit
-from ssi.node.cluster.state.program import KeptProgram
-from ssi.node.cluster.state.slots import MAX_SLOTS, Mode, Slot, SlotState
+from ssi.node.cluster.state.keepalive import Limit
+from ssi.node.cluster.state.services import Clear
+from ssi.node.cluster.state.slots import MAX_SLOTS, Instance, Mode
 from ssi.node.cluster.state.view import View
 from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
 from ssi.node.daemon.applets.query import render_table
@@ -97,18 +97,18 @@ async def _spawndaemon(call: Invocation) -> int:
 
 
 async def _list(call: Invocation, what: str = "", *, as_json: bool) -> None:
-    now = await Registry(call.cluster).wait_read()
-    view = call.view
+    registry = Registry(call.cluster)
+    now = await registry.wait_read()
     if as_json:
         summary = {"mode": now.mode, "most": now.most}
-        slots = [dump_slot(slot, now.program_of(slot), view) for slot in now.slots]
+        slots = [dump_slot(one) for one in registry.list_instances()]
         shown = {"": {**summary, "slots": slots}, "keepalive": summary, "processes": slots}[what]
         await call.output.write(json.dumps(shown, indent=2) + "\n")
         return
     taken = f"{len(now.slots)} of {now.most} slots are taken"
     text = "" if what == "processes" else f"keepalive is {now.mode}; {taken}\n"
     if what != "keepalive" and now.slots:
-        text += render_table(HEADS, list_rows(now, view))
+        text += render_table(HEADS, list_rows(registry.list_instances()))
     await call.output.write(text)
 
 
@@ -118,21 +118,21 @@ async def _register(call: Invocation) -> None:
     programs = await read_programs(call.request, file, options)
     view = call.view
     check_new(programs, options, await registry.wait_read())
-    slots = [await _adopt(call, programs[0], pid, view)] if pid else list_slots(programs, options)
-    for number in await registry.register(programs, slots):
+    running = await _find_running(call, pid, view) if pid else None
+    for number in await registry.register(programs, list_slots(programs, options), running):
         await call.output.write(f"slot {number}\n")
 
 
-async def _adopt(call: Invocation, program: KeptProgram, pid: int, view: View) -> Slot:
-    """Return the slot of a process that runs already."""
+async def _find_running(call: Invocation, pid: int, view: View) -> tuple[int, str, int]:
+    """Return the node, its boot ID and the PID of a process that is to be registered."""
     node = await call.space.foreign.find(pid)
     if node is None:
         raise SsiError(f"there is no process {pid}")
     if call.options.n or call.options.o:
         raise UsageError("-R registers one process: not with -n or -o")
-    if any(slot.pid == pid and slot.is_held(view) for slot in call.cluster.state.keepalive.slots):
+    if any(one.run.pid == pid and one.is_held for one in Registry(call.cluster).list_instances()):
         raise SsiError(f"process {pid} is registered already")
-    return Slot(0, program.name, SlotState.OK, node=node, boot=view.boot_of(node), pid=pid)
+    return node, view.boot_of(node), pid
 
 
 async def _change(registry: Registry, action: str, options: argparse.Namespace) -> None:
@@ -161,9 +161,9 @@ async def _find(registry: Registry, options: argparse.Namespace, *names: str) ->
     if len(given) != 1:
         raise UsageError(f"-x needs one of -{' -'.join(names)}", hint="spawndaemon --help")
     value = getattr(options, given[0])
-    now = await registry.wait_read()
-    is_selected = _make_test(now, given[0].lower(), value, exact=options.a)
-    numbers = [slot.number for slot in now.slots if is_selected(slot)]
+    await registry.wait_read()
+    is_selected = _make_test(given[0].lower(), value, exact=options.a)
+    numbers = [one.slot.number for one in registry.list_instances() if is_selected(one)]
     if not numbers:
         what = {"d": "program", "p": "PID", "s": "slot", "g": "group"}[given[0].lower()]
         shown = " ".join(value) if isinstance(value, list) else value
@@ -171,20 +171,17 @@ async def _find(registry: Registry, options: argparse.Namespace, *names: str) ->
     return numbers
 
 
-def _make_test(
-    now: Keepalive, kind: str, value: str | list[str], *, exact: bool
-) -> Callable[[Slot], bool]:
+def _make_test(kind: str, value: str | list[str], *, exact: bool) -> Callable[[Instance], bool]:
     """Return a predicate that tells whether a slot is selected."""
     if kind == "d":
         path, *args = [value] if isinstance(value, str) else value or [""]
-        return lambda slot: (
-            now.program_of(slot).path == path
-            and (not (args or exact) or now.program_of(slot).args == tuple(args))
+        return lambda one: (
+            one.program.path == path and (not (args or exact) or one.program.args == tuple(args))
         )
     if kind == "g":
-        return lambda slot: now.program_of(slot).group == value
+        return lambda one: one.program.group == value
     number = parse_count(str(value))
-    return lambda slot: number == (slot.pid if kind == "p" else slot.number)
+    return lambda one: number == (one.run.pid if kind == "p" else one.slot.number)
 
 
 def _add_actions(group: argparse._ArgumentGroup) -> None:

@@ -14,10 +14,11 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import fold_nodes
 from ssi.common.textfile import make_printable, read_text
 from ssi.node.cluster.rpc import FOREVER_S
-from ssi.node.cluster.state.services import Active, Verb, is_unit_name
+from ssi.node.cluster.state.runs import Active, Kind, Verb
+from ssi.node.cluster.state.units import is_unit_name
 from ssi.node.daemon.applets.command import Invocation, Parser, applet
 from ssi.node.daemon.applets.journalctl import may_read_logs, read_journal, render_line
-from ssi.node.services.units import orders, plan
+from ssi.node.services.units import demand, orders
 from ssi.node.services.units.catalog import Catalog, complete_name, is_reached
 from ssi.node.services.units.checks import HONOURED
 from ssi.node.services.units.manager import ControlUnit, ShowUnit
@@ -78,7 +79,7 @@ def _parse(argv: Sequence[str]) -> argparse.Namespace:
 def _list_known(call: Invocation) -> list[str]:
     state = call.cluster.state
     return sorted(
-        {*state.services.links, *(one.name for one in state.services.list_reports(state.view))}
+        {*state.units.links, *(one.name for one in state.runs.select(state.view, Kind.UNIT))}
     )
 
 
@@ -102,8 +103,8 @@ async def _load(call: Invocation, default: Sequence[str] = ()) -> list[Unit]:
 def _list_nodes(call: Invocation, name: str, *states: Active) -> list[int]:
     """Return the nodes that know a unit, or that have the unit in one of `states`."""
     state = call.cluster.state
-    reports = state.services.list_reports(state.view, name)
-    return sorted(one.node for one in reports if not states or one.state in states)
+    runs = state.runs.select(state.view, Kind.UNIT, name)
+    return sorted(one.node for one in runs if not states or one.state in states)
 
 
 async def _look(
@@ -139,9 +140,9 @@ async def _order(call: Invocation, verb: Verb, units: Sequence[Unit]) -> int:
             raise SsiError(f"Unit {unit.name} may not be stopped by hand.")
     await cluster.changes.wait_for(lambda: bool(cluster.state.init.level))
     for name in names if verb is not Verb.STOP else ():
-        if cluster.state.init.is_going_down or not plan.list_nodes(cluster.state, name):
+        if cluster.state.init.is_going_down or not demand.list_unit_nodes(cluster.state, name):
             raise SsiError(f"the nodes that /etc/inittab.ssi names for {name} are not up")
-    waited = {*names, *(() if verb is Verb.START else plan.list_followers(cluster.state, names))}
+    waited = {*names, *(() if verb is Verb.START else demand.list_followers(cluster.state, names))}
     if names:
         await orders.give(cluster, verb, names)
     if call.options.no_block:
@@ -155,8 +156,8 @@ async def _order(call: Invocation, verb: Verb, units: Sequence[Unit]) -> int:
 
 async def _report_failure(call: Invocation, name: str) -> bool:
     state = call.cluster.state
-    reports = (plan.find_report(state, name, node) for node in plan.list_nodes(state, name))
-    failed = [one.node for one in reports if one and not one.ok]
+    runs = (demand.find_run(state, name, node) for node in demand.list_unit_nodes(state, name))
+    failed = [one.node for one in runs if one and not one.ok]
     if failed:
         shown = await call.space.rpc.ask_or(failed[0], ShowUnit(name), None)
         reason = make_printable(shown.run.status.reason) if shown else ""
@@ -274,10 +275,10 @@ async def _is_in_state(call: Invocation) -> int:
 
 async def _is_running(call: Invocation) -> int:
     if call.options.wait:
-        await call.cluster.changes.wait_for(lambda: not plan.is_booting(call.cluster.state))
+        await call.cluster.changes.wait_for(lambda: not demand.is_booting(call.cluster.state))
     state = call.cluster.state
-    has_failed = any(one.state is Active.FAILED for one in state.services.list_reports(state.view))
-    word = "starting" if plan.is_booting(state) else "degraded" if has_failed else "running"
+    has_failed = any(one.state is Active.FAILED for one in state.runs.select(state.view, Kind.UNIT))
+    word = "starting" if demand.is_booting(state) else "degraded" if has_failed else "running"
     word = "stopping" if state.init.is_going_down else word
     await call.output.write("" if call.options.quiet else f"{word}\n")
     return int(word != "running")

@@ -5,17 +5,19 @@ from __future__ import annotations
 
 import abc
 import asyncio
-from collections.abc import Iterator, Mapping
-from typing import Any, ClassVar, Generic, TypeVar
+from collections.abc import Iterator
+from typing import Any, Generic, TypeVar
 
 from ssi.common import wire
 from ssi.node.cluster.state.operation import Operation
-from ssi.node.cluster.state.services import Kind, Order
+from ssi.node.cluster.state.runs import Kind
 from ssi.node.cluster.state.state import State
 from ssi.node.services.engine import lifecycle, plan
 from ssi.node.services.engine.lifecycle import DOWN
+from ssi.node.services.engine.placing import assign_runs
 from ssi.node.services.engine.runner import PREFIX, Runner
 from ssi.node.services.engine.standing import Context
+from ssi.node.services.engine.wants import STOP, Demand
 
 S = TypeVar("S", bound=Runner[Any])
 
@@ -23,15 +25,10 @@ S = TypeVar("S", bound=Runner[Any])
 class FrontEnd(abc.ABC, Generic[S]):
     """This node's services of one kind."""
 
-    KIND: ClassVar[Kind]
-
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, demand: Demand) -> None:
+        self.demand = demand
         self.runners: dict[str, S] = {}
         self._context = context
-
-    @abc.abstractmethod
-    def list_orders(self, state: State) -> Mapping[str, Order]:
-        """Return the orders by name; a service without one goes on as it is."""
 
     @abc.abstractmethod
     def create(self, name: str, state: State, /) -> S:
@@ -50,7 +47,7 @@ class FrontEnd(abc.ABC, Generic[S]):
 
 
 class Engine:
-    """Passes the front ends' orders to their runners, and reports to the cluster.
+    """Passes the plan's orders to the runners, and reports to the cluster.
 
     A service has at most one runner here. The previous ssid's runs get their runners before any
     order is passed on, so a restart of ssid starts no running service again.
@@ -63,14 +60,14 @@ class Engine:
         self.changes = context.changes
         self._context = context
         self._cluster = context.cluster
-        self._front_ends = {one.KIND: one for one in front_ends}
+        self._front_ends = {one.demand.KIND: one for one in front_ends}
         self._tasks: dict[Runner[Any], asyncio.Task[None]] = {}
         self._proposed: set[Operation[Any]] = set()
         self._seen: tuple[object, ...] = ()
         self._cluster.on_change.append(self._on_change)
 
     def _on_change(self, _before: State, now: State) -> None:
-        seen = now.view, now.init, now.services, now.keepalive
+        seen = now.view, now.init, now.runs, now.units, now.keepalive
         if not self._seen or any(a is not b for a, b in zip(seen, self._seen, strict=True)):
             self._seen = seen
             self.changes.notify()
@@ -90,6 +87,9 @@ class Engine:
         async with asyncio.TaskGroup() as group:
             # First: no runner is to go on with a start that has been called off meanwhile.
             group.create_task(self._follow_state())
+            for kind, front_end in self._front_ends.items():
+                if kind.is_assigned:
+                    group.create_task(assign_runs(self._context, front_end.demand))
             while True:
                 self._attend(group)
                 await self.changes.wait()
@@ -115,7 +115,7 @@ class Engine:
         """Give each runner its task. That, and leaving, needs no state."""
         if self._context.is_leaving:
             for runner in self._list_runners(Kind.ENTRY, Kind.SLOT):
-                runner.apply(lifecycle.on_order, plan.STOP)
+                runner.apply(lifecycle.on_order, STOP)
         for runner in self._list_runners(*Kind):
             if self._context.is_leaving and runner.KIND is Kind.UNIT:
                 # The node has waited for its units: their remaining processes are killed.
@@ -151,10 +151,18 @@ class Engine:
         """Return whether an order has changed a run."""
         has_changed = False
         for front_end in self._front_ends.values():
-            for name, order in front_end.list_orders(state).items():
+            present = {
+                name: (one.status, one.version)
+                for name, one in front_end.runners.items()
+                if one.takes_orders
+            }
+            orders = plan.list_orders(state, front_end.demand, self._cluster.node, present)
+            for name, order in orders.items():
                 if name not in front_end.runners:
                     front_end.runners[name] = front_end.create(name, state)
                 runner = front_end.runners[name]
+                if not runner.takes_orders:
+                    continue
                 before = runner.run
                 runner.apply(lifecycle.on_order, order)
                 has_changed |= runner.run is not before

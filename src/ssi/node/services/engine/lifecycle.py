@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from ssi.common.wire import Natural, Record
-from ssi.node.cluster.state.services import Active, Order, Verb
+from ssi.node.cluster.state.runs import Active, Order, Verb
 from ssi.node.services.engine.rules import ExecLine, Rules
 
 SUCCESS, SKIPPED, TIMEOUT, WATCHDOG = "success", "exec-condition", "timeout", "watchdog"

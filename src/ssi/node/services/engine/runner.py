@@ -5,18 +5,20 @@ from __future__ import annotations
 
 import abc
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, TypeVar
 
 from ssi.common.errors import SsiError
 from ssi.node.cluster.state.operation import Operation
-from ssi.node.cluster.state.services import Active, Report, Reported
+from ssi.node.cluster.state.runs import Active, Run
+from ssi.node.cluster.state.services import Reported
 from ssi.node.cluster.state.state import State
 from ssi.node.process.supervision import ServiceProcess
 from ssi.node.services.engine import lifecycle, plan
 from ssi.node.services.engine.lifecycle import DOWN, SUCCESS, Phase
 from ssi.node.services.engine.rules import Rules
 from ssi.node.services.engine.standing import Context, R, Standing
+from ssi.node.services.engine.wants import Where
 
 T = TypeVar("T")
 
@@ -47,12 +49,12 @@ class Runner(Standing[R], abc.ABC):
     A service that another node could take over has a report, and starts only in its turn.
     """
 
-    def __init__(self, context: Context, run: R, name: str, lineage: int, rules: Rules) -> None:
-        super().__init__(context, run, name, lineage, rules)
+    def __init__(self, context: Context, run: R, name: str, rules: Rules) -> None:
+        super().__init__(context, run, name, rules)
         self._cluster = context.cluster
         self._supervisor = context.supervisor
         self._changes = context.changes
-        self._prefix = f"{PREFIX}{lineage:x}."
+        self._prefix = f"{PREFIX}{self.lineage:x}."
         self.duties: list[tuple[Read, Work]] = [
             (lambda: self.status.action, self._act),
             (lambda: self.status.main, self._watch_main),
@@ -66,19 +68,23 @@ class Runner(Standing[R], abc.ABC):
         return f"{self._prefix}{self.status.action}"
 
     @property
-    def report(self) -> Report | None:
+    def report(self) -> Run | None:
         """What the other nodes are to know. Each new report wakes them all."""
         if self.status.phase in DOWN:
             return None
         cluster = self._cluster
-        return Report(
-            self.name,
-            cluster.node,
-            cluster.boot,
-            Active.ACTIVE,
-            kind=self.KIND,
-            taken=self.run.taken,
-        )
+        taken = self.run.taken
+        return Run(self.KIND, self.name, cluster.node, cluster.boot, Active.ACTIVE, taken=taken)
+
+    @property
+    def version(self) -> str:
+        """The version of the `Want` that the run carries out."""
+        return ""
+
+    @property
+    def takes_orders(self) -> bool:
+        """Whether the plan starts and stops the service."""
+        return True
 
     def list_operations(self, _state: State, /) -> Iterable[Operation[Any]]:
         """Yield what the replicated state must learn of the run; a repetition does no harm."""
@@ -86,8 +92,8 @@ class Runner(Standing[R], abc.ABC):
             yield Reported(report)
 
     @abc.abstractmethod
-    def list_nodes(self, state: State, /) -> Collection[int]:
-        """Return the nodes that are to run the service."""
+    def find_where(self, state: State, /) -> Where | None:
+        """Return what names the service's nodes; None if the service is gone."""
 
     @abc.abstractmethod
     def is_over(self, state: State, /) -> bool:
@@ -153,7 +159,7 @@ class Runner(Standing[R], abc.ABC):
         state, report = self._cluster.known, self.report
         if report is None:
             return True
-        return state is not None and plan.is_turn(state, report, self.list_nodes(state))
+        return state is not None and plan.is_turn(state, report, self.find_where(state))
 
     async def _prepare(self) -> Outcome:
         return DONE

@@ -16,9 +16,10 @@ from ssi.common.changes import Changes
 from ssi.common.wire import Record
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.services import Kind
+from ssi.node.cluster.state.runs import Kind
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.engine.lifecycle import DOWN, Status
+from ssi.node.services.engine.plan import lineage_of
 from ssi.node.services.engine.rules import Rules
 
 SAVED = Path("/run/ssi/units")
@@ -37,7 +38,7 @@ class Context:
     is_leaving: bool = False
 
 
-class Run(Record):
+class SavedRun(Record):
     """What ssid knows of a service on this node; each kind adds to it. Times are Unix times."""
 
     _: dataclasses.KW_ONLY
@@ -53,7 +54,7 @@ class Run(Record):
 
 
 P = ParamSpec("P")
-R = TypeVar("R", bound=Run)
+R = TypeVar("R", bound=SavedRun)
 
 
 class Standing(Generic[R]):
@@ -61,14 +62,14 @@ class Standing(Generic[R]):
 
     KIND: ClassVar[Kind]
 
-    def __init__(self, context: Context, run: R, name: str, lineage: int, rules: Rules) -> None:
+    def __init__(self, context: Context, run: R, name: str, rules: Rules) -> None:
         self.run = run
         self.name = name
-        self.lineage = lineage
+        self.lineage = lineage_of(self.KIND, name)
         self.rules = rules
         self._context = context
         self._updated = asyncio.Event()
-        self._path = context.directory / f"{lineage:x}.{self.KIND}"
+        self._path = context.directory / f"{self.lineage:x}.{self.KIND}"
 
     @property
     def status(self) -> Status:

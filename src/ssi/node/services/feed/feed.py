@@ -20,15 +20,13 @@ from ssi.node.base.smallfiles import read_record
 from ssi.node.base.surviving import surviving
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Call, Ics, Request
-from ssi.node.cluster.state.services import Active
+from ssi.node.cluster.state.runs import Active, Kind
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.timeline import RecordMove, Timeline
 from ssi.node.migration.space import ProcessSpace
+from ssi.node.services.engine import plan
 from ssi.node.services.feed.latest import NO_ANSWER, Answer, Latest
 from ssi.node.services.feed.sampler import Sampler
-from ssi.node.services.init import plan as init
-from ssi.node.services.keepalive import plan as keepalive
-from ssi.node.services.units import plan as units
 from ssi.node.userland import local
 from ssi.node.userland.local import LocalServer, Output
 
@@ -49,18 +47,19 @@ class TakeSample(Request[Figures], kind="sample"):
 
 def _list_services(state: State) -> Iterator[Service]:
     nodes = collections.defaultdict(list)
-    for report in state.services.list_reports(state.view):
-        if report.state is not Active.INACTIVE and report.name.endswith((".service", ".socket")):
-            nodes[report.name, report.state].append(report.node)
+    for run in state.runs.select(state.view, Kind.UNIT):
+        if run.state is not Active.INACTIVE and run.name.endswith((".service", ".socket")):
+            nodes[run.name, run.state].append(run.node)
     for (unit, active), some in nodes.items():
-        yield Service(unit, units.lineage_of(unit), active, some)
+        yield Service(unit, plan.lineage_of(Kind.UNIT, unit), active, some)
     for entry in state.init.entries:
         if entry.action == "respawn" and entry.is_in(state.init.level):
-            some = [node for node in state.view.members if entry.is_for(node, state.view.init_node)]
-            yield Service(f"{entry.id} (inittab)", init.lineage_of(entry.id), "respawn", some)
-    for slot in state.keepalive.slots:
-        some = [slot.node] if slot.node else []
-        yield Service(f"{slot.program} (keepalive)", keepalive.lineage_of(slot), slot.state, some)
+            lineage, some = plan.lineage_of(Kind.ENTRY, entry.id), plan.list_nodes(state, entry)
+            yield Service(f"{entry.id} (inittab)", lineage, "respawn", some)
+    for one in state.services.list_instances(state.view):
+        lineage = plan.lineage_of(Kind.SLOT, one.slot.name)
+        some = [one.run.node] if one.run.node else []
+        yield Service(f"{one.slot.program} (keepalive)", lineage, one.state, some)
 
 
 def _render_sample(state: State, answers: Mapping[int, Answer]) -> Message:

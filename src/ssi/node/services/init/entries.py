@@ -6,19 +6,20 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.node.base.marks import Mark
-from ssi.node.cluster.state.init import Ran
 from ssi.node.cluster.state.inittab import Entry
 from ssi.node.cluster.state.operation import Operation
-from ssi.node.cluster.state.services import Kind, Order, Report
+from ssi.node.cluster.state.runs import Kind, Run
+from ssi.node.cluster.state.services import Reported
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import ServiceProcess
+from ssi.node.services.engine import plan
 from ssi.node.services.engine.engine import FrontEnd
 from ssi.node.services.engine.lifecycle import (
     DOWN,
@@ -29,10 +30,9 @@ from ssi.node.services.engine.lifecycle import (
 )
 from ssi.node.services.engine.rules import ExecLine, Restart, Rules
 from ssi.node.services.engine.runner import DONE, Outcome, Runner
-from ssi.node.services.engine.standing import Context
-from ssi.node.services.init import plan
+from ssi.node.services.engine.standing import Context, SavedRun
+from ssi.node.services.init.demand import EntryDemand, Task, find_entry, make_task
 from ssi.node.services.init.jobs import AGAIN_S, TERM_S
-from ssi.node.services.init.plan import EntryRun
 from ssi.node.userland.launcher import LOST
 
 logger = logging.getLogger(__name__)
@@ -40,6 +40,12 @@ logger = logging.getLogger(__name__)
 RESPAWN = Restart(RESTARTS["always"], burst=10, interval_s=120.0, rest_s=300.0)
 
 StartEntry = Callable[[str, Entry, Mark | None], Awaitable[ServiceProcess]]
+
+
+class EntryRun(SavedRun):
+    """All that ssid knows of an entry on this node."""
+
+    task: Task
 
 
 class EntryRunner(Runner[EntryRun]):
@@ -51,22 +57,28 @@ class EntryRunner(Runner[EntryRun]):
         entry = run.task.entry
         restart = RESPAWN if run.task.respawns else Restart()
         rules = Rules({"ExecStart": (ExecLine("", (entry.command,)),)}, restart)
-        super().__init__(context, run, entry.id, plan.lineage_of(entry.id), rules)
+        super().__init__(context, run, entry.id, rules)
         self._start = start
 
     @property
-    def report(self) -> Report | None:
+    def report(self) -> Run | None:
         return super().report if self.run.task.is_exclusive else None
+
+    @property
+    def version(self) -> str:
+        return self.run.task.version
 
     def list_operations(self, state: State) -> Iterable[Operation[Any]]:
         yield from super().list_operations(state)
-        if self.status.phase in DOWN and self.status.wanted:
-            # An edit of the line's nodes changes the mark, and not the key.
-            tasks = plan.list_tasks(state, self._cluster.node)
-            yield from (Ran(task.mark) for task in tasks if task.key == self.run.task.key)
+        if self.status.phase not in DOWN or not self.status.wanted:
+            return
+        # The line's nodes may have been edited, which leaves the version as it is.
+        entry = self.find_where(state)
+        if entry and make_task(state, entry).version == self.version:
+            yield Reported(plan.make_completed(state, entry, self._cluster.node))
 
-    def list_nodes(self, state: State) -> list[int]:
-        return plan.list_nodes(state, self.name)
+    def find_where(self, state: State) -> Entry | None:
+        return find_entry(state, self.name)
 
     def is_over(self, _: State) -> bool:
         return self.status.phase in DOWN and not self.status.wanted
@@ -99,7 +111,9 @@ class EntryRunner(Runner[EntryRun]):
     async def _wait_turn(self) -> Outcome:
         await super()._wait_turn()
         if self.run.task.is_exclusive:
-            others = {*self.list_nodes(self._cluster.state)} - {self._cluster.node}
+            state = self._cluster.state
+            entry = self.find_where(state) or self.run.task.entry
+            others = {*plan.list_nodes(state, entry)} - {self._cluster.node}
             choice = Choice(self.lineage, floats=True, spared=tuple(sorted(others)))
             await self._supervisor.clear(choice, f"entry {self.name}", timeout_s=TERM_S)
             await self._supervisor.wait_disks()
@@ -126,20 +140,14 @@ class EntryRunner(Runner[EntryRun]):
 class Entries(FrontEnd[EntryRunner]):
     """This node's entries, by their IDs."""
 
-    KIND = Kind.ENTRY
-
     def __init__(self, context: Context, start: StartEntry) -> None:
-        super().__init__(context)
+        super().__init__(context, EntryDemand())
         self._start = start
 
-    def list_orders(self, state: State) -> Mapping[str, Order]:
-        runs = {name: runner.run for name, runner in self.runners.items()}
-        return plan.list_orders(state, self._context.cluster.node, runs)
-
     def create(self, name: str, state: State) -> EntryRunner:
-        tasks = plan.list_tasks(state, self._context.cluster.node)
-        [task] = (one for one in tasks if one.entry.id == name)
-        return EntryRunner(self._context, EntryRun(task), self._start)
+        entry = find_entry(state, name)
+        assert entry
+        return EntryRunner(self._context, EntryRun(make_task(state, entry)), self._start)
 
     def resume(self, saved: wire.Message) -> EntryRunner:
         return EntryRunner(self._context, wire.load(EntryRun, saved), self._start)

@@ -22,8 +22,8 @@ from ssi.common.nodes import FEW
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.inittab import BEFORE
 from ssi.node.cluster.state.view import Event, EventDone, NodeState
+from ssi.node.services.init.demand import is_through
 from ssi.node.services.init.jobs import Jobs
-from ssi.node.services.init.plan import is_through
 
 logger = logging.getLogger(__name__)
 

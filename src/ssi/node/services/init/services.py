@@ -15,7 +15,6 @@ from ssi.node.services.init.entries import Entries
 from ssi.node.services.init.events import follow_events, follow_keys
 from ssi.node.services.init.inittab import begin
 from ssi.node.services.init.jobs import Jobs
-from ssi.node.services.keepalive.placing import place_slots
 from ssi.node.services.keepalive.programs import Slots
 from ssi.node.services.keepalive.record import keep_record
 from ssi.node.services.units.manager import Manager
@@ -29,7 +28,7 @@ class InitServices:
     ) -> None:
         self._cluster = cluster
         self._supervisor = supervisor
-        self._context = context = Context(cluster, supervisor)
+        context = Context(cluster, supervisor)
         self._units = Manager(context, ics)
         self._jobs = Jobs(cluster, supervisor, console)
         entries = Entries(context, self._jobs.start_entry)
@@ -46,7 +45,6 @@ class InitServices:
                 auto_restart("rc.nodeup and rc.nodedown", lambda: follow_events(cluster, jobs))
             )
             group.create_task(auto_restart("ctrl-alt-del", lambda: follow_keys(cluster, jobs)))
-            group.create_task(place_slots(self._context))
             group.create_task(auto_restart("keepalive's record", lambda: keep_record(cluster)))
 
     async def close(self) -> None:

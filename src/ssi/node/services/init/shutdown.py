@@ -18,10 +18,10 @@ from ssi.common.hostmessages import LeaveCluster, PhaseReached
 from ssi.node.base.hostline import HostLine
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import How, SetPhase, SetShutdown, Shutdown, ShutdownPhase
-from ssi.node.cluster.state.services import Kind, are_held
+from ssi.node.cluster.state.runs import Kind
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.services.engine.engine import Engine
-from ssi.node.services.init.plan import is_through
+from ssi.node.services.init.demand import is_through
 from ssi.node.userland.wall import wall
 
 logger = logging.getLogger(__name__)
@@ -136,8 +136,8 @@ class ShutdownDriver:
 
         def has_stopped() -> bool:
             state = self._cluster.state
-            return self._engine.is_idle(Kind.ENTRY) and not are_held(
-                state.services, state.view, self._cluster.node, Kind.UNIT
+            return self._engine.is_idle(Kind.ENTRY) and not state.runs.are_held(
+                state.view, Kind.UNIT, self._cluster.node
             )
 
         await self._wait_stopped(lambda: self._state is not NodeState.SHUTDOWN or has_stopped())
@@ -153,7 +153,7 @@ class ShutdownDriver:
             return True
         return (
             self._engine.is_idle(Kind.ENTRY)
-            and not are_held(state.services, state.view, kind=Kind.UNIT)
+            and not state.runs.are_held(state.view, Kind.UNIT)
             and is_through(state, actions=("shutdown",))
         )
 

@@ -4,36 +4,34 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterable
 
 from ssi.common.wire import Message
-from ssi.node.cluster.state.keepalive import Keepalive
-from ssi.node.cluster.state.program import KeptProgram
-from ssi.node.cluster.state.slots import ENDS, Slot, SlotState
-from ssi.node.cluster.state.view import View
+from ssi.node.cluster.state.slots import ENDS, Instance, SlotState
 
 HEADS = ("SLOT", "STATE", "NODE", "PID", "ERRORS", "PROGRAM")
 
 
-def show_state(slot: Slot, view: View) -> str:
+def show_state(instance: Instance) -> str:
     """Return a slot's state as `spawndaemon -L` shows it."""
-    state = slot.state_in(view)
-    return (SlotState.SHUTDOWN if state in ENDS else state).value
+    is_ending = instance.is_held and instance.slot.goal in ENDS
+    return (SlotState.SHUTDOWN if is_ending else instance.state).value
 
 
-def list_rows(keepalive: Keepalive, view: View) -> list[tuple[object, ...]]:
+def list_rows(instances: Iterable[Instance]) -> list[tuple[object, ...]]:
     """Return the table's rows, with HEADS above them."""
     rows: list[tuple[object, ...]] = []
-    for slot in keepalive.slots:
-        program = keepalive.program_of(slot)
+    for instance in instances:
+        slot, program, run = instance.slot, instance.program, instance.run
         command = shlex.join((program.path, *program.args))
-        where = slot.node if slot.is_held(view) else "-"
+        where = run.node if instance.is_held else "-"
         text = f"{command}  (group {program.group})" if program.group else command
         rows.append(
             (
                 slot.number,
-                show_state(slot, view),
+                show_state(instance),
                 where,
-                slot.pid or "-",
+                run.pid or "-",
                 f"{slot.errors}/{program.max_errors}",
                 text,
             )
@@ -41,14 +39,15 @@ def list_rows(keepalive: Keepalive, view: View) -> list[tuple[object, ...]]:
     return rows
 
 
-def dump_slot(slot: Slot, program: KeptProgram, view: View) -> Message:
+def dump_slot(instance: Instance) -> Message:
     """Return all that is known of an instance."""
-    held = slot.is_held(view)
+    slot, program, run = instance.slot, instance.program, instance.run
+    held = instance.is_held
     return {
         "slot": slot.number,
-        "state": show_state(slot, view),
-        "node": slot.node if held else None,
-        "pid": slot.pid if held and slot.pid else None,
+        "state": show_state(instance),
+        "node": run.node if held else None,
+        "pid": run.pid if held and run.pid else None,
         "path": program.path,
         "args": list(program.args),
         "user": program.user,
@@ -57,7 +56,7 @@ def dump_slot(slot: Slot, program: KeptProgram, view: View) -> Message:
         "floats": program.floats,
         "errors": slot.errors,
         "error_limit": program.max_errors,
-        "started": slot.started or None,
+        "started": run.started or None,
         "first_died": slot.first_died or None,
         "last_died": slot.last_died or None,
     }

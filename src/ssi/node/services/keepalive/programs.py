@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Keepalive's programs as services. No node restarts one: `Ended` has the rule for the cluster.
+"""Keepalive's programs as services. No node restarts one: `Keepalive.after_end` has the rule.
 
 A program that daemonizes ends at once, and one of its descendants is the daemon from then on.
 A daemon may also replace itself at any time, as nginx does for an upgrade.
@@ -11,18 +11,18 @@ import asyncio
 import dataclasses
 import functools
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.node.base.marks import Mark
 from ssi.node.base.waiting import wait_at_most
-from ssi.node.cluster.state.keepalive import Ended, Moved, Started
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.program import KeptProgram, Spread
-from ssi.node.cluster.state.services import Kind, Order
-from ssi.node.cluster.state.slots import UNKNOWN, Slot, SlotState
+from ssi.node.cluster.state.runs import Active, Kind, Run
+from ssi.node.cluster.state.services import HandOver, Reported
+from ssi.node.cluster.state.slots import UNKNOWN, ProgramExit
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
@@ -37,8 +37,8 @@ from ssi.node.services.engine.lifecycle import (
 )
 from ssi.node.services.engine.rules import ExecLine, Rules
 from ssi.node.services.engine.runner import DONE, Outcome, Runner
-from ssi.node.services.engine.standing import Context, Run
-from ssi.node.services.keepalive import plan
+from ssi.node.services.engine.standing import Context, SavedRun
+from ssi.node.services.keepalive.demand import SlotDemand
 from ssi.node.services.keepalive.starting import start_program
 
 logger = logging.getLogger(__name__)
@@ -54,13 +54,14 @@ SETTLES_S = 0.5
 StartProgram = Callable[[ServiceSupervisor, str, KeptProgram, Mark], Awaitable[ServiceProcess]]
 
 
-class SlotRun(Run):
+class SlotRun(SavedRun):
     """All that ssid knows of one run of a slot on this node."""
 
-    slot: Slot
-    """The slot as it was given to this node."""
+    assigned: Run
+    """The run as it was given to this node."""
+    number: int
     program: KeptProgram
-    state: SlotState = SlotState.OK
+    daemonizes: bool = False
     started: float = 0.0
     exit_status: int | None = None
     """The status of an end that nobody has asked for."""
@@ -76,7 +77,7 @@ class SlotRunner(Runner[SlotRun]):
     def __init__(self, context: Context, run: SlotRun, start: StartProgram) -> None:
         program = run.program
         rules = Rules({"ExecStart": (ExecLine("", (program.path, *program.args)),)})
-        super().__init__(context, run, plan.name_of(run.slot), plan.lineage_of(run.slot), rules)
+        super().__init__(context, run, run.assigned.name, rules)
         self._start = start
         self._choice = Choice(self.lineage, program.floats)
         own_run = program.spread is not Spread.FREE
@@ -91,25 +92,34 @@ class SlotRunner(Runner[SlotRun]):
     def take_main(self, process: ServiceProcess) -> dict[str, object]:
         return {"main": process, "started": self.run.started or self._context.clock()}
 
-    def list_operations(self, state: State) -> Iterable[Operation[Any]]:
-        yield from super().list_operations(state)
-        run, number = self.run, self.run.slot.run
-        if run.main.pid:
-            yield Started(number, run.main.pid, run.main.start_time, run.state, run.started)
-        if self.status.phase not in DOWN:
-            return
-        if run.moved:
-            yield Moved(number, *run.moved)
-        else:
-            yield Ended(number, run.exit_status or 0, run.ended, left=run.exit_status is None)
+    @property
+    def report(self) -> Run:
+        run = self.run
+        report = dataclasses.replace(
+            run.assigned,
+            state=Active.ACTIVE,
+            pid=run.main.pid,
+            started=run.started or run.assigned.started,
+            daemonizes=run.daemonizes,
+        )
+        return report.release() if self.status.phase in DOWN and not run.moved else report
 
-    def list_nodes(self, state: State) -> list[int]:
-        slot = state.keepalive.find_run(self.run.slot.run)
-        return [slot.node] if slot and slot.boot else []
+    def list_operations(self, _: State) -> Iterable[Operation[Any]]:
+        run, is_down = self.run, self.status.phase in DOWN
+        if is_down and run.moved:
+            yield HandOver(self.report, *run.moved)
+        elif is_down and run.exit_status is not None:
+            end = ProgramExit(run.exit_status, run.ended, has_started=bool(run.main.start_time))
+            yield Reported(self.report, exit=end)
+        else:
+            yield Reported(self.report)
+
+    def find_where(self, state: State) -> Run | None:
+        return self.run.assigned if state.runs.is_present(self.run.assigned) else None
 
     def is_over(self, state: State) -> bool:
         """A program that is deregistered runs on unmanaged, but a stop is carried through."""
-        return not self.list_nodes(state) and self.status.phase not in STOPPING
+        return not self.find_where(state) and self.status.phase not in STOPPING
 
     def _log_change(self, before: Status, now: Status) -> None:
         if now.phase in DOWN and before.phase not in DOWN and not self.run.moved:
@@ -120,7 +130,7 @@ class SlotRunner(Runner[SlotRun]):
         try:
             return await super()._carry_out(phase)
         except (OSError, SsiError, ValueError) as error:
-            logger.error("slot %d: %s: %s", self.run.slot.number, self.run.program.path, error)
+            logger.error("slot %d: %s: %s", self.run.number, self.run.program.path, error)
             if phase not in STOPPING:
                 self.update(exit_status=CANNOT_START)
             raise
@@ -170,11 +180,11 @@ class SlotRunner(Runner[SlotRun]):
         self._early_until_s = self._early_until_s or clock() + DAEMONIZES_S
         # By then a wrapper script has also executed its program.
         if not await wait_at_most(SETTLES_S, supervisor.wait(main)):
-            self.update(state=SlotState.OK)
+            self.update(daemonizes=False)
         name = supervisor.read_name(main.pid)
         code = (await supervisor.wait(main)).code
         daemonizes = clock() <= self._early_until_s and (
-            self._describe(code) == 0 or self.run.state is SlotState.DAEMONIZE
+            self._describe(code) == 0 or self.run.daemonizes
         )
         may_go_on = self.status.wanted and (daemonizes or code == 0)
         heir = await supervisor.find_main(self._local_choice) if may_go_on else None
@@ -182,8 +192,8 @@ class SlotRunner(Runner[SlotRun]):
             if heir.node != self._cluster.node:
                 # No process of this node: the next watch ends at once, and the slot follows.
                 heir, daemonizes = ServiceProcess(heir.pid), False
-            state = SlotState.DAEMONIZE if daemonizes else SlotState.OK
-            self.apply_with({"main": heir, "state": state}, lifecycle.on_main, heir.pid)
+            fields: dict[str, object] = {"main": heir, "daemonizes": daemonizes}
+            self.apply_with(fields, lifecycle.on_main, heir.pid)
         else:
             await self._end_or_hand_over(code)
 
@@ -203,22 +213,19 @@ class SlotRunner(Runner[SlotRun]):
 class Slots(FrontEnd[SlotRunner]):
     """The slots that the init node has given to this node."""
 
-    KIND = Kind.SLOT
-
     def __init__(self, context: Context, start: StartProgram = start_program) -> None:
-        super().__init__(context)
+        super().__init__(context, SlotDemand())
         self._start = start
 
-    def list_orders(self, state: State) -> Mapping[str, Order]:
-        phases = {name: runner.status.phase for name, runner in self.runners.items()}
-        return plan.list_orders(state, self._context.cluster.node, phases)
-
     def create(self, name: str, state: State) -> SlotRunner:
-        slot = plan.list_given(state, self._context.cluster.node)[name]
-        run = SlotRun(slot, state.keepalive.program_of(slot))
+        slot, assigned = state.keepalive.find(name), state.runs.find_assigned(Kind.SLOT, name)
+        assert slot
+        assert assigned
+        started = assigned.started if assigned.pid else 0.0
+        run = SlotRun(assigned, slot.number, state.keepalive.program_of(slot), started=started)
         runner = SlotRunner(self._context, run, self._start)
-        if slot.pid:
-            runner.adopt(slot.pid)
+        if assigned.pid:
+            runner.adopt(assigned.pid)
         return runner
 
     def resume(self, saved: wire.Message) -> SlotRunner:

@@ -4,13 +4,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from typing import Any
 
 from ssi.common.errors import SsiError, TimedOut
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.keepalive import Drop, Keepalive, Register, SetMode
+from ssi.node.cluster.state.keepalive import Keepalive
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.program import KeptProgram
-from ssi.node.cluster.state.slots import ENDS, Mode, Slot, SlotState
+from ssi.node.cluster.state.services import Drop, Register, SetMode
+from ssi.node.cluster.state.slots import ENDS, Goal, Instance, Mode, Slot
 from ssi.node.services.keepalive.record import FILE
 
 TIMEOUT_S = 10.0
@@ -31,13 +33,21 @@ class Registry:
         """The present registrations."""
         return self._cluster.state.keepalive
 
+    def list_instances(self) -> list[Instance]:
+        """Return the present slots with their runs."""
+        state = self._cluster.state
+        return state.services.list_instances(state.view)
+
     async def wait_read(self) -> Keepalive:
         """Return the registrations once the file of the root has been read; raises TimedOut."""
         await self._wait_for(lambda now: bool(now.revision), f"/{FILE} has not been read")
         return self.now
 
     async def register(
-        self, programs: Sequence[KeptProgram], slots: Sequence[Slot]
+        self,
+        programs: Sequence[KeptProgram],
+        slots: Sequence[Slot],
+        running: tuple[int, str, int] | None,
     ) -> tuple[int, ...]:
         """Register programs with an instance for each of `slots`; return their numbers."""
         now = await self.wait_read()
@@ -46,7 +56,7 @@ class Registry:
                 f"{len(now.slots)} of {now.most} slots are taken",
                 hint="`spawndaemon -z` sets how many there are, `spawndaemon -d` frees some",
             )
-        await self.commit(Register(programs, slots))
+        await self.commit(Register(programs, slots, running))
         names = {program.name for program in programs}
         if found := [slot.number for slot in self.now.slots if slot.program in names]:
             # The user's next command finds the program running, if a node can run the program.
@@ -62,9 +72,9 @@ class Registry:
     async def set_mode(self, mode: Mode, *, kill: bool = False) -> None:
         """Start or stop keepalive; with `kill` all programs have ended when this returns."""
         await self.commit(SetMode(mode, kill))
-        await self._wait_ended(lambda slot: kill and slot.state in ENDS)
+        await self._wait_ended(lambda slot: kill and slot.goal in ENDS)
 
-    async def commit(self, operation: Operation[Keepalive]) -> None:
+    async def commit(self, operation: Operation[Any]) -> None:
         """Apply an operation to the registrations; return when the result is in the root's file."""
         await self.wait_read()
         state = await self._cluster.commit(operation, timeout_s=TIMEOUT_S)
@@ -91,5 +101,5 @@ class Registry:
             raise TimedOut(f"{else_} after {timeout_s:.0f} s")
 
     def _have_started(self, names: Collection[str]) -> bool:
-        slots = (slot for slot in self.now.slots if slot.program in names)
-        return all(slot.state is not SlotState.START for slot in slots)
+        instances = (one for one in self.list_instances() if one.slot.program in names)
+        return all(one.run.pid or one.slot.goal is not Goal.START for one in instances)

@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from ssi.common.textfile import read_text
-from ssi.node.cluster.state.services import Links, is_unit_name
+from ssi.node.cluster.state.units import Links, is_unit_name
 from ssi.node.services.units.checks import skip_invalid
 from ssi.node.services.units.syntax import expand_specifiers, parse_unit
 from ssi.node.services.units.unit import Unit

@@ -15,7 +15,7 @@ from ssi.common.changes import Changes
 from ssi.common.wire import Record
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.services.engine.lifecycle import UP
-from ssi.node.services.units import journal, plan, stamps
+from ssi.node.services.units import demand, journal, stamps
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.standing import UnitStanding
 from ssi.node.userland.inside import in_userland
@@ -84,7 +84,7 @@ async def run(unit: UnitStanding, cluster: Cluster, changes: Changes) -> None:
         await changes.wait_for(
             lambda: (
                 unit.status.phase in UP
-                and plan.list_nodes(cluster.state, SOCKET)[:1] == [cluster.node]
+                and demand.list_unit_nodes(cluster.state, SOCKET)[:1] == [cluster.node]
             )
         )
         try:

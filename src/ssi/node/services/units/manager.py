@@ -9,7 +9,7 @@ import functools
 import logging
 import os
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -19,16 +19,15 @@ from ssi.node.base import faults
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
-from ssi.node.cluster.state.services import Kind, Order
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.engine import FrontEnd
 from ssi.node.services.engine.lifecycle import DOWN, Phase
-from ssi.node.services.engine.plan import START
 from ssi.node.services.engine.standing import Context
-from ssi.node.services.units import forwarding, plan, triggers
+from ssi.node.services.engine.wants import START
+from ssi.node.services.units import demand, forwarding, triggers
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.notices import Notice, NotifySocket
 from ssi.node.services.units.runner import UnitRunner
@@ -84,8 +83,6 @@ def _read_commands(pids: Sequence[int]) -> list[tuple[int, str]]:
 class Manager(FrontEnd[UnitRunner]):
     """This node's units. An instance for one connection gets no order from the state."""
 
-    KIND = Kind.UNIT
-
     def __init__(
         self,
         context: Context,
@@ -93,13 +90,12 @@ class Manager(FrontEnd[UnitRunner]):
         make_workplace: Callable[[ServiceSupervisor], Workplace] = Workplace,
         make_notices: type[NotifySocket] = NotifySocket,
     ) -> None:
-        super().__init__(context)
+        super().__init__(context, demand.UnitDemand())
         self._cluster = context.cluster
         self._supervisor = context.supervisor
         self._changes = context.changes
         self._make_workplace = make_workplace
         self._notices = make_notices(context.supervisor, ics, self._take_notice)
-        self._first_serial = 0
         self._is_open = False
         ics.serve(
             ShowUnit.answered_by(self._answer_show),
@@ -108,7 +104,7 @@ class Manager(FrontEnd[UnitRunner]):
         )
 
     def open(self, state: State) -> None:
-        self._first_serial = state.services.serial
+        self.demand = demand.UnitDemand(state.units.serial)
         self._notices.open()
         self._is_open = True
         self._changes.notify()
@@ -123,14 +119,6 @@ class Manager(FrontEnd[UnitRunner]):
         for runner in self.runners.values():
             while runner.fds:
                 os.close(runner.fds.pop())
-
-    def list_orders(self, state: State) -> Mapping[str, Order]:
-        phases = {
-            name: one.status.phase for name, one in self.runners.items() if not one.run.parent
-        }
-        instances = {name for name, one in self.runners.items() if one.run.parent}
-        orders = plan.list_orders(state, self._cluster.node, phases, self._first_serial)
-        return {name: order for name, order in orders.items() if name not in instances}
 
     def create(self, name: str, _: State) -> UnitRunner:
         return self._make_runner(UnitRun(Unit(name)))
@@ -215,7 +203,7 @@ class Manager(FrontEnd[UnitRunner]):
             return None
         if not request.with_processes or runner.status.phase in DOWN:
             return Shown(runner.run)
-        is_once = plan.runs_once(self._cluster.state, runner.name)
+        is_once = demand.runs_once(self._cluster.state, runner.name)
         nodes = self._cluster.state.view.members if is_once else [self._cluster.node]
         answers = await self._supervisor.rpc.ask_all(nodes, ListProcesses(runner.choice))
         found = sorted((node, *one) for node, some in answers.items() for one in some)

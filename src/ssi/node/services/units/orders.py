@@ -14,17 +14,12 @@ from ssi.common.errors import SsiError
 from ssi.common.tools import BIN, PATH
 from ssi.node.base.scripts import read_script
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.services import (
-    MAX_UNITS,
-    Give,
-    Links,
-    SetEnabled,
-    Verb,
-    list_conflicting,
-)
+from ssi.node.cluster.state.runs import Kind, Verb
+from ssi.node.cluster.state.services import Give, SetEnabled
 from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.units import MAX_UNITS, Links, list_conflicting
 from ssi.node.process.supervision import ServiceSupervisor
-from ssi.node.services.units import plan
+from ssi.node.services.units import demand
 from ssi.node.services.units.catalog import Catalog, is_run
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import UnitCommands
@@ -90,12 +85,12 @@ async def give(
         {} if verb is Verb.STOP else await in_userland(lambda: _pull(names, is_manual=is_manual))
     )
     state = cluster.state
-    followers = () if verb is Verb.START else plan.list_followers(state, names)
-    if len({*state.services.links, *links}) > MAX_UNITS:
+    followers = () if verb is Verb.START else demand.list_followers(state, names)
+    if len({*state.units.links, *links}) > MAX_UNITS:
         raise SsiError(f"the cluster would have more than {MAX_UNITS} units")
-    conflicting = list_conflicting({**state.services.links, **links}, links)
+    conflicting = list_conflicting({**state.units.links, **links}, links)
     given_way = {*names} - links.keys() if verb is Verb.RESTART else set()
-    verbs = dict.fromkeys(plan.list_followers(state, conflicting), Verb.STOP)
+    verbs = dict.fromkeys(demand.list_followers(state, conflicting), Verb.STOP)
     verbs |= dict.fromkeys(links, Verb.START)
     if verb is not Verb.START:
         verbs |= dict.fromkeys({*names, *followers} - conflicting - given_way, verb)
@@ -106,11 +101,11 @@ def is_done(state: State, name: str) -> bool:
     """Return whether all nodes have carried out the last order for a unit."""
     leaving = (
         one
-        for one in state.services.list_reports(state.view, name)
-        if one.holds and plan.find_order(state, name, one.node).verb is Verb.STOP
+        for one in state.runs.select(state.view, Kind.UNIT, name)
+        if one.holds and demand.find_order(state, name, one.node).verb is Verb.STOP
     )
     return not any(leaving) and not any(
-        plan.is_starting(state, name, n) for n in state.view.members
+        demand.is_starting(state, name, n) for n in state.view.members
     )
 
 
@@ -150,17 +145,17 @@ async def propose_enabled(cluster: Cluster, supervisor: ServiceSupervisor, *, st
 
     With `strict`, the units that have been disabled stop too, and the change overrides an order.
     """
-    services = cluster.state.services
+    known = cluster.state.units.links
     try:
         await generate(supervisor)
         await in_userland(restore_link)
-        enabled, links, gone = await in_userland(lambda: _scan(services.links))
+        enabled, links, gone = await in_userland(lambda: _scan(known))
     except OSError as error:
         raise SsiError(f"{error.filename}: {error.strerror}") from error
-    before = cluster.state.services.enabled
+    before = cluster.state.units.enabled
     if strict:
         gone |= before.keys() - enabled.keys()
-        orders = cluster.state.services.orders
+        orders = cluster.state.units.orders
         gone |= {
             one
             for one in enabled.keys() - before.keys() & orders.keys()

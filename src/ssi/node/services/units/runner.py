@@ -18,7 +18,7 @@ from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, SKIPPED, UP, Phase
 from ssi.node.services.engine.runner import DONE, Outcome
 from ssi.node.services.engine.standing import Context
-from ssi.node.services.units import plan, sockets
+from ssi.node.services.units import demand, sockets
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.following import Follower
@@ -100,7 +100,7 @@ class UnitRunner(UnitStanding):
 
     def _is_turn(self) -> bool:
         state, node = self._cluster.state, self._cluster.node
-        return super()._is_turn() and not plan.must_wait_to_start(state, self.name, node)
+        return super()._is_turn() and not demand.must_wait_to_start(state, self.name, node)
 
     async def _wait_turn(self) -> Outcome:
         if fault := await self.reread():
@@ -109,9 +109,9 @@ class UnitRunner(UnitStanding):
         if self.run.parent:
             return DONE
         await super()._wait_turn()
-        if need := plan.find_failed_need(cluster.state, name, cluster.node):
+        if need := demand.find_failed_need(cluster.state, name, cluster.node):
             return "dependency", f"{need}, which the unit needs, has failed"
-        if self.run.unit.kind == "service" and plan.runs_once(cluster.state, name):
+        if self.run.unit.kind == "service" and demand.runs_once(cluster.state, name):
             await self._end_strays()
         await self._supervisor.wait_disks()
         return DONE
@@ -126,7 +126,7 @@ class UnitRunner(UnitStanding):
 
     async def _prepare(self) -> Outcome:
         unit = self.run.unit
-        self.update(own_run=not plan.runs_once(self._cluster.state, self.run.parent or self.name))
+        self.update(own_run=not demand.runs_once(self._cluster.state, self.run.parent or self.name))
         if (outcome := await self._workplace.prepare(self.run, self.key)) != DONE:
             return outcome
         if unit.kind == "socket" and not self.fds:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from ssi.common.nodes import fold_nodes
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Value
-from ssi.node.cluster.state.services import Active
+from ssi.node.cluster.state.runs import Active
 from ssi.node.services.engine.lifecycle import NOT_STARTED, SUCCESS, Phase
 from ssi.node.services.units import sockets
 from ssi.node.services.units.catalog import is_reached

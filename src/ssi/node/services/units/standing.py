@@ -8,15 +8,17 @@ from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 from ssi.node.base.marks import Mark
-from ssi.node.cluster.state.services import Kind, Report, Reported
+from ssi.node.cluster.state.inittab import Entry
+from ssi.node.cluster.state.runs import Kind, Run
+from ssi.node.cluster.state.services import Reported
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import ServiceProcess
 from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, Status
 from ssi.node.services.engine.runner import Runner
-from ssi.node.services.engine.standing import Context, Run
-from ssi.node.services.units import plan
+from ssi.node.services.engine.standing import Context, SavedRun
+from ssi.node.services.units import demand
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.unit import Unit, make_rules
 from ssi.node.userland.inside import in_userland
@@ -24,7 +26,7 @@ from ssi.node.userland.inside import in_userland
 T = TypeVar("T")
 
 
-class UnitRun(Run):
+class UnitRun(SavedRun):
     """All that ssid knows of a unit on this node. Times are Unix times."""
 
     unit: Unit
@@ -51,17 +53,18 @@ class UnitStanding(Runner[UnitRun]):
         self, context: Context, run: UnitRun, list_sockets: Callable[[UnitRun], Sockets]
     ) -> None:
         name = run.unit.name
-        super().__init__(context, run, name, plan.lineage_of(name), make_rules(run.unit))
+        super().__init__(context, run, name, make_rules(run.unit))
         self._list_sockets = list_sockets
         self._lines: list[tuple[str, bool]] = []
         """The lines that wait for the journal, and whether each is an error."""
 
     @property
-    def report(self) -> Report | None:
+    def report(self) -> Run | None:
         if self.run.parent:
             return None
         now, node = self.status, self._cluster
-        return Report(
+        return Run(
+            self.KIND,
             self.name,
             node.node,
             node.boot,
@@ -75,10 +78,14 @@ class UnitStanding(Runner[UnitRun]):
 
     def list_operations(self, state: State) -> Iterable[Reported]:
         if report := self.report:
-            yield Reported(report, plan.runs_once(state, self.name))
+            yield Reported(report, demand.runs_once(state, self.name))
 
-    def list_nodes(self, state: State) -> list[int]:
-        return plan.list_nodes(state, self.name)
+    @property
+    def takes_orders(self) -> bool:
+        return not self.run.parent
+
+    def find_where(self, state: State) -> Entry:
+        return demand.find_where(state, self.name)
 
     def is_over(self, _: State) -> bool:
         """`systemctl status` still shows any other unit that is down."""
@@ -95,7 +102,7 @@ class UnitStanding(Runner[UnitRun]):
     def floats(self) -> bool:
         """Whether the unit's processes may move."""
         is_tied = self.run.unit.needs_node or self.run.parent or self._list_sockets(self.run)
-        return not is_tied and plan.runs_once(self._cluster.state, self.name)
+        return not is_tied and demand.runs_once(self._cluster.state, self.name)
 
     @property
     def mark(self) -> Mark:

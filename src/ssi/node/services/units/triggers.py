@@ -17,9 +17,9 @@ from ssi.common.errors import SsiError
 from ssi.node.base import faults
 from ssi.node.base.waiting import wait_readable
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.services import Verb
+from ssi.node.cluster.state.runs import Kind, Verb
 from ssi.node.cluster.state.view import View
-from ssi.node.services.units import plan, stamps, timers
+from ssi.node.services.units import demand, stamps, timers
 from ssi.node.services.units.calendar import parse_event
 from ssi.node.services.units.orders import give
 from ssi.node.services.units.runner import UnitRunner
@@ -56,10 +56,10 @@ async def _begin_timer(runner: UnitRunner, view: View) -> tuple[Times, float]:
 
 def _runs(cluster: Cluster, service: str) -> bool:
     state = cluster.state
-    reports = state.services.list_reports(state.view, service)
-    nodes = plan.list_nodes(state, service)
-    return any(one.holds for one in reports) or any(
-        plan.is_starting(state, service, n) for n in nodes
+    runs = state.runs.select(state.view, Kind.UNIT, service)
+    nodes = demand.list_unit_nodes(state, service)
+    return any(one.holds for one in runs) or any(
+        demand.is_starting(state, service, n) for n in nodes
     )
 
 
@@ -85,7 +85,7 @@ async def _save(runner: UnitRunner, times: Times) -> Times:
 async def _elapse(runner: UnitRunner, cluster: Cluster, times: Times) -> None:
     """Order the owed start, unless a killed ssid or a dead node has given that order."""
     service = runner.run.unit.triggered
-    order = cluster.state.services.orders.get(service)
+    order = cluster.state.units.orders.get(service)
     if not order or order.serial < times.owed:
         await _start(runner, cluster, service)
     await in_userland(partial(stamps.write_stamp, runner.name, times.elapsed))
@@ -105,7 +105,7 @@ async def follow_timer(runner: UnitRunner, cluster: Cluster, changes: Changes) -
         """The start of an active timer changes nothing, and the next node must know that."""
         return runner.status.action == action and runner.status.serial != times.serial
 
-    if not times.active and cluster.state.services.list_reports(cluster.state.view, service):
+    if not times.active and cluster.state.runs.select(cluster.state.view, Kind.UNIT, service):
         # The service has run before its timer started.
         times = await save(replace(times, active=times.began, inactive=times.began))
     while True:
@@ -130,7 +130,7 @@ async def follow_timer(runner: UnitRunner, cluster: Cluster, changes: Changes) -
             await changes.wait_within(left_s, lambda: is_started_again() or _runs(cluster, service))
             continue
         stamp = time.time()
-        owed = cluster.state.services.serial + 1
+        owed = cluster.state.units.serial + 1
         times = await save(replace(times, elapsed=stamp, active=stamp, owed=owed))
         faults.hit("timer-elapsed")
 
@@ -167,10 +167,8 @@ async def follow_socket(
     unit, node = runner.run.unit, cluster.node
 
     def is_served() -> bool:
-        report = plan.find_report(cluster.state, unit.triggered, node)
-        return bool(report and report.holds) or plan.is_starting(
-            cluster.state, unit.triggered, node
-        )
+        run = demand.find_run(cluster.state, unit.triggered, node)
+        return bool(run and run.holds) or demand.is_starting(cluster.state, unit.triggered, node)
 
     with contextlib.ExitStack() as stack:
         # The unit's stop closes its own descriptors at any time.

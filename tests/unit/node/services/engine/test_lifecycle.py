@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common import wire
-from ssi.node.cluster.state.services import Order, Verb
+from ssi.node.cluster.state.runs import Order, Verb
 from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import COMMANDS, DOWN, UP, Phase, Status
 from ssi.node.services.units.unit import make_rules

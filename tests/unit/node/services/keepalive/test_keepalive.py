@@ -16,33 +16,31 @@ from ssi.common.errors import ProtocolError, SsiError, UsageError
 from ssi.node.cluster.cpg import MAX_MESSAGE
 from ssi.node.cluster.state.init import (
     How,
-    Mark,
-    Ran,
     SetEntries,
-    SetLevel,
     SetShutdown,
     Shutdown,
     ShutdownPhase,
 )
 from ssi.node.cluster.state.inittab import parse_inittab
-from ssi.node.cluster.state.keepalive import (
+from ssi.node.cluster.state.keepalive import Keepalive, RecordLoaded
+from ssi.node.cluster.state.program import MAX_TEXT, KeptProgram, Policy, Spread
+from ssi.node.cluster.state.runs import Run
+from ssi.node.cluster.state.services import (
+    Assign,
     Clear,
     Drop,
-    Ended,
-    Keepalive,
-    Moved,
-    Place,
-    RecordLoaded,
+    HandOver,
     Register,
+    Reported,
+    SetLevel,
     SetMode,
-    Started,
 )
-from ssi.node.cluster.state.program import MAX_TEXT, KeptProgram, Policy, Spread
-from ssi.node.cluster.state.slots import MAX_SLOTS, Mode, Slot, SlotState
+from ssi.node.cluster.state.slots import MAX_SLOTS, Instance, Mode, ProgramExit, Slot, SlotState
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
+from ssi.node.services.engine.plan import list_steps, make_completed
 from ssi.node.services.keepalive.config import GroupMember, ProgramGroup, parse_config
-from ssi.node.services.keepalive.plan import find_moved, lineage_of, list_steps, next_time
+from ssi.node.services.keepalive.demand import SlotDemand
 from ssi.node.services.keepalive.record import parse_record, render_record
 from ssi.node.userland.accounts import find_account
 from support.operations import apply_all
@@ -89,31 +87,39 @@ class Members:
 
     def decide(self) -> None:
         """The init node has done all that it can."""
-        while steps := list_steps(self.state, self.now):
+        while steps := list_steps(self.state, SlotDemand(), self.now):
             self.apply(*steps)
 
     def start(self) -> None:
         """Start each placed program, as a process whose PID is the run's number."""
         self.decide()
-        for slot in self.keepalive.slots:
-            if slot.boot and not slot.pid:
-                self.apply(Started(slot.run, slot.run, 1, S.OK, self.now))
+        for one in self.instances():
+            if one.is_held and not one.run.pid:
+                self.apply(
+                    Reported(dataclasses.replace(one.run, pid=one.run.serial, started=self.now))
+                )
 
     def end(self, number: int, *, status: int = 1, left: bool = False, after: float = 5) -> None:
         self.now += after
-        run = self.slot(number).run
-        self.apply(Ended(run=run, status=status, left=left, time=self.now))
+        run = self.run(number)
+        end = None if left else ProgramExit(status, self.now, has_started=bool(run.pid))
+        self.apply(Reported(run.release(), exit=end))
+
+    def instances(self) -> list[Instance]:
+        return self.state.services.list_instances(self.state.view)
+
+    def run(self, number: int) -> Run:
+        return next(one.run for one in self.instances() if one.slot.number == number)
 
     def slot(self, number: int) -> Slot:
         return next(slot for slot in self.keepalive.slots if slot.number == number)
 
     def nodes(self) -> list[int]:
         """Where each slot's program runs; 0: nowhere."""
-        view = self.state.view
-        return [slot.node if slot.is_held(view) else 0 for slot in self.keepalive.slots]
+        return [one.run.node if one.is_held else 0 for one in self.instances()]
 
     def states(self) -> list[SlotState]:
-        return [slot.state_in(self.state.view) for slot in self.keepalive.slots]
+        return [one.state for one in self.instances()]
 
 
 def program(name: str = "a", **fields: Any) -> KeptProgram:
@@ -128,11 +134,12 @@ def test_a_program_runs_again_where_it_was_and_elsewhere_when_its_node_is_dead()
     members.end(1)
     assert members.states() == [S.DEAD]
     members.start()
-    assert (members.nodes(), members.slot(1).run, members.slot(1).errors) == ([1], 2, 1)
+    assert (members.nodes(), members.run(1).serial, members.slot(1).errors) == ([1], 2, 1)
     members.kill(1)
     assert members.states() == [S.DEAD]
     members.start()
     assert (members.nodes(), members.slot(1).errors) == ([2], 1)
+    assert members.state.timeline.events[-1].text == "node2 took over /bin/a from node1"
 
 
 def test_a_slot_stays_with_its_living_holder() -> None:
@@ -140,15 +147,16 @@ def test_a_slot_stays_with_its_living_holder() -> None:
     members.register(program())
     members.start()
     boot = members.state.view.boot_of(2)
-    members.apply(Place(slot=1, run=1, node=2, boot=boot))
+    first = members.run(1)
+    members.apply(Assign(first, node=2, boot=boot))
     assert members.nodes() == [1]
     # A late report of a former run, or from a former life, changes nothing.
     members.end(1)
     members.start()
-    members.apply(Ended(run=1, status=0, left=False, time=1.0))
+    members.apply(Reported(first.release()))
     assert members.states() == [S.OK]
     members.end(1)
-    members.apply(Place(slot=1, run=2, node=2, boot="boot-0"))
+    members.apply(Assign(members.run(1), node=2, boot="boot-0"))
     assert members.states() == [S.DEAD]
 
 
@@ -157,24 +165,24 @@ def test_a_program_that_had_moved_is_followed_where_it_lives_on() -> None:
     members.register(program(floats=True))
     members.start()
     members.kill(1)
-    (step,) = list_steps(members.state, members.now)
-    assert find_moved(members.state, step) == members.slot(1)
-    members.apply(Place(step.slot, step.run, 3, members.state.view.boot_of(3), follow=True))
-    slot = members.slot(1)
-    assert (members.nodes(), slot.pid, slot.state) == ([3], 1, S.OK)
+    (step,) = list_steps(members.state, SlotDemand(), members.now)
+    assert [one.may_have_moved for one in SlotDemand().list_vacancies(members.state)] == [True]
+    members.apply(Assign(step.former, 3, members.state.view.boot_of(3), follow=True))
+    [one] = members.instances()
+    assert (members.nodes(), one.run.pid, one.state) == ([3], 1, S.OK)
 
 
 def test_a_slot_follows_its_process_from_node_to_node() -> None:
     members = Members(1, 2, 3)
     members.register(program(floats=True))
     members.start()
-    before = members.slot(1)
-    members.apply(Moved(run=1, node=3, boot=members.state.view.boot_of(3)))
-    members.apply(Ended(run=1, status=-1, left=False, time=1.0))
+    before = members.run(1)
+    members.apply(HandOver(before, node=3, boot=members.state.view.boot_of(3)))
+    members.apply(Reported(before.release(), exit=ProgramExit(-1, 1.0, has_started=True)))
     members.decide()
-    slot = members.slot(1)
-    assert (members.nodes(), slot.pid, slot.state, slot.errors) == ([3], 1, S.OK, 0)
-    assert lineage_of(slot) == lineage_of(before)
+    [one] = members.instances()
+    assert (members.nodes(), one.run.pid, one.state, one.slot.errors) == ([3], 1, S.OK, 0)
+    assert (one.run.name, one.run.started) == (before.name, before.started)
     assert not [event for event in members.state.timeline.events if "/bin/a" in event.text]
 
 
@@ -214,7 +222,8 @@ def test_a_program_that_ends_too_soon_waits() -> None:
     members.end(1, after=2)
     members.decide()
     assert members.nodes() == [0]
-    assert next_time(members.state, members.now) == members.now + 10
+    [vacancy] = SlotDemand().list_vacancies(members.state)
+    assert vacancy.not_before == members.now + 10
     members.now += 10
     members.decide()
     assert members.nodes() == [1]
@@ -340,9 +349,10 @@ def test_deregistered_and_ended_or_left_alone() -> None:
     members.apply(Drop(frozenset({2, 3}), kill=True))
     assert members.states() == [S.LEAVING, S.LEAVING]
     members.end(2)
-    members.kill(members.slot(3).node)
+    members.kill(members.run(3).node)
     members.decide()
     assert (members.keepalive.slots, members.keepalive.programs) == ((), {})
+    assert not members.state.runs.by_key
     members.register(program("d"))
     assert members.slot(1).program == "d"
 
@@ -381,8 +391,7 @@ def test_a_node_is_ready_after_its_boot_entries() -> None:
     members.register(program())
     members.decide()
     assert members.nodes() == [0]
-    boot = members.state.view.boot_of(2)
-    members.apply(Ran(Mark("na", 2, boot)))
+    members.apply(Reported(make_completed(members.state, table.entries[1], 2)))
     members.decide()
     assert members.nodes() == [2]
 
@@ -429,22 +438,23 @@ def test_no_slot_is_lost_and_each_has_one_living_holder(events: list[tuple[str, 
             members.kill(number)
         elif kind == "rise" and number not in view.alive:
             members.rise(number)
-        elif kind == "end" and members.slot(number).is_held(view):
+        elif kind == "end" and members.run(number).is_held(view):
             del running[number]
             members.end(number)
         members.now += 10
         members.start()
         view = members.state.view
         for slot in members.keepalive.slots:
-            place = (slot.node, slot.boot)
+            run = members.run(slot.number)
+            place = (run.node, run.boot)
             before = running.get(slot.number)
             if before and before != place:
                 assert view.boot_of(before[0]) != before[1] or before[0] not in view.alive
-            if slot.is_held(view):
+            if run.is_held(view):
                 running[slot.number] = place
-    for slot in members.keepalive.slots:
-        if slot.state is S.SHUTDOWN:
-            members.end(slot.number)
+    for one in members.instances():
+        if one.state is S.SHUTDOWN:
+            members.end(one.slot.number)
     members.now += 10
     members.start()
     assert all(members.nodes())

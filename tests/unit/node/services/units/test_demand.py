@@ -3,13 +3,15 @@
 
 from __future__ import annotations
 
-from ssi.node.cluster.state.init import SetEntries, SetLevel
+from ssi.node.cluster.state.init import SetEntries
 from ssi.node.cluster.state.inittab import parse_inittab
-from ssi.node.cluster.state.services import Active, Give, Links, Report, Reported, SetEnabled, Verb
+from ssi.node.cluster.state.runs import Active, Kind, Run, Verb
+from ssi.node.cluster.state.services import Give, Reported, SetEnabled, SetLevel
 from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.units import Links
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
 from ssi.node.services.engine.plan import is_turn
-from ssi.node.services.units import plan
+from ssi.node.services.units import demand
 from support.operations import apply_all
 
 LINES = "rc:2345:service:*  # the others\nal:345:service@all:ssh\ntw:3:service@2:db\n"
@@ -36,13 +38,13 @@ class Members:
         self.apply(SetState(node, "boot", NodeState.KCLEANUP, 2.0, "test"))
 
     def report(self, name: str, node: int, state: Active) -> None:
-        serial = plan.find_order(self.state, f"{name}.service", node).serial
-        report = Report(f"{name}.service", node, "boot", state, serial, wanted=True)
+        serial = demand.find_order(self.state, f"{name}.service", node).serial
+        report = Run(Kind.UNIT, f"{name}.service", node, "boot", state, serial, wanted=True)
         self.apply(Reported(report, once=True))
 
     def wanted(self, node: int) -> list[str]:
-        names = sorted(self.state.services.links)
-        orders = {name: plan.find_order(self.state, name, node) for name in names}
+        names = sorted(self.state.units.links)
+        orders = {name: demand.find_order(self.state, name, node) for name in names}
         return [name.partition(".")[0] for name in names if orders[name].verb is not Verb.STOP]
 
 
@@ -63,15 +65,15 @@ def test_an_early_unit_runs_on_each_node_before_the_others() -> None:
     members = Members(cron=Links(), firewall=Links(is_early=True), db=Links(is_early=True))
     assert [members.wanted(node) for node in (1, 2)] == [["cron", "firewall"], ["db", "firewall"]]
     members.report("db", 2, Active.ACTIVE)
-    assert plan.must_wait_to_start(members.state, "cron.service", 1)
+    assert demand.must_wait_to_start(members.state, "cron.service", 1)
     members.report("firewall", 1, Active.ACTIVE)
-    assert not plan.must_wait_to_start(members.state, "cron.service", 1)
+    assert not demand.must_wait_to_start(members.state, "cron.service", 1)
 
 
 def test_an_early_unit_waits_for_the_unit_that_it_names() -> None:
     members = Members(early=Links(after=("late.service",), is_early=True), late=Links())
-    assert plan.must_wait_to_start(members.state, "early.service", 1)
-    assert not plan.must_wait_to_start(members.state, "late.service", 1)
+    assert demand.must_wait_to_start(members.state, "early.service", 1)
+    assert not demand.must_wait_to_start(members.state, "late.service", 1)
 
 
 def test_without_a_line_only_an_order_starts_a_unit() -> None:
@@ -86,11 +88,11 @@ def test_a_unit_waits_for_the_node_that_gives_it_up() -> None:
     members.report("cron", 1, Active.ACTIVE)
     members.read(LINES.replace("service:*", "service@2:*"))
     members.report("cron", 2, Active.ACTIVATING)
-    own = plan.find_report(members.state, "cron.service", 2)
-    nodes = plan.list_nodes(members.state, "cron.service")
-    assert not is_turn(members.state, own, nodes)
+    own = demand.find_run(members.state, "cron.service", 2)
+    where = demand.find_where(members.state, "cron.service")
+    assert not is_turn(members.state, own, where)
     members.kill(1)
-    assert is_turn(members.state, own, nodes)
+    assert is_turn(members.state, own, where)
 
 
 def test_a_job_that_has_ended_does_not_run_on_the_next_node() -> None:
@@ -109,7 +111,7 @@ def test_a_cycle_blocks_no_start() -> None:
     )
 
     def waiting() -> list[bool]:
-        return [plan.must_wait_to_start(members.state, f"{name}.service", 1) for name in "ab"]
+        return [demand.must_wait_to_start(members.state, f"{name}.service", 1) for name in "ab"]
 
     assert waiting() == [False, True]
     members.report("a", 1, Active.ACTIVE)

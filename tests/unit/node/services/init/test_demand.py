@@ -8,18 +8,24 @@ import dataclasses
 from ssi.common.wire import decode, encode, load
 from ssi.node.cluster.state.init import (
     How,
-    Ran,
     SetEntries,
-    SetLevel,
     SetPhase,
     SetShutdown,
     Shutdown,
     ShutdownPhase,
 )
 from ssi.node.cluster.state.inittab import BEFORE, parse_inittab
+from ssi.node.cluster.state.services import Reported, SetLevel
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
-from ssi.node.services.init.plan import is_through, list_lasting, list_tasks
+from ssi.node.services.engine import plan
+from ssi.node.services.engine.lifecycle import Status
+from ssi.node.services.engine.wants import STOP
+from ssi.node.services.init.demand import (
+    EntryDemand,
+    find_entry,
+    is_through,
+)
 from support.operations import apply_all
 
 TABLE = """\
@@ -58,15 +64,16 @@ class Members:
         self.state = apply_all(*operations, state=self.state)
 
     def ids(self, node: int) -> list[str]:
-        return [task.entry.id for task in list_tasks(self.state, node)]
+        return list(plan.list_orders(self.state, EntryDemand(), node, {}))
 
-    def keys(self, node: int) -> dict[str, str]:
-        return {task.entry.id: task.key for task in list_tasks(self.state, node)}
+    def versions(self, node: int) -> dict[str, str]:
+        wants = EntryDemand().list_wants(self.state, node)
+        return {name: wants[name].version for name in self.ids(node)}
 
     def finish(self, node: int, name: str) -> None:
         """`node` has run the entry called `name`."""
-        (task,) = [t for t in list_tasks(self.state, node) if t.entry.id == name]
-        self.apply(Ran(task.mark))
+        assert name in self.ids(node)
+        self.apply(Reported(plan.make_completed(self.state, find_entry(self.state, name), node)))
 
     def kill(self, node: int) -> None:
         boot = self.state.view.boot_of(node)
@@ -126,23 +133,23 @@ def test_the_next_init_node_runs_unfinished_entries() -> None:
 
 def test_entries_of_both_runlevels_survive_a_change() -> None:
     members = up(1, 2)
-    before = members.keys(1)
+    before = members.versions(1)
     members.finish(2, "o3")
     members.apply(SetLevel("4"))
     assert members.ids(1) == ["w4"]
     assert members.ids(2) == []
     members.finish(1, "w4")
-    assert members.keys(1) == before
+    assert members.versions(1) == before
     # Once means once in each runlevel.
     assert members.ids(2) == ["o3", "ge"]
 
 
 def test_another_command_is_another_run() -> None:
     members = up(1)
-    before = members.keys(1)
+    before = members.versions(1)
     table = parse_inittab(TABLE.replace("/bin/service", "/bin/service -v"))
     members.apply(SetEntries(table.entries, "2"))
-    after = members.keys(1)
+    after = members.versions(1)
     assert members.state.init.level == "3"
     assert after["ge"] == before["ge"]
     assert after["rs"] != before["rs"]
@@ -184,19 +191,19 @@ def test_the_state_of_init_survives_a_round_trip() -> None:
     assert load(State, decode(encode(members.state))) == members.state
 
 
-def test_marks_of_former_lives_are_not_kept() -> None:
+def test_runs_of_former_lives_are_not_kept() -> None:
     members = up(1, 2)
     members.kill(2)
     members.apply(SetLevel("4"))
     members.finish(1, "w4")
-    assert not [mark for mark in members.state.init.done if "boot-2" in mark.life]
+    assert not [run for run in members.state.runs.by_key.values() if run.node == 2]
 
 
 def test_running_entries_continue_while_init_waits_for_a_new_entry() -> None:
     members = up(1)
-    running = members.keys(1)
+    running = {name: (Status(wanted=True), its) for name, its in members.versions(1).items()}
     members.read("nw:3:wait:/bin/new\n" + TABLE)
     assert members.ids(1) == ["nw"]
-    assert list_lasting(members.state, 1) == set(running.values())
+    assert list(plan.list_orders(members.state, EntryDemand(), 1, running)) == ["nw"]
     members.read(TABLE.replace("rs:34:respawn:/bin/service\n", ""))
-    assert list_lasting(members.state, 1) == {running["ge"]}
+    assert plan.list_orders(members.state, EntryDemand(), 1, running) == {"rs": STOP}

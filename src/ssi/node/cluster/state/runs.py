@@ -1,0 +1,179 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What runs where: the runs of units, of inittab.ssi's entries and of keepalive's slots."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+from collections.abc import Callable, Mapping
+
+from ssi.common.wire import Natural, Record
+from ssi.node.cluster.state.view import View
+
+BY_BOOT = 1
+"""The serial number of a start that no user has ordered."""
+
+
+class Kind(enum.StrEnum):
+    """Where a service comes from."""
+
+    UNIT = "unit"
+    ENTRY = "entry"
+    """A line of inittab.ssi."""
+    SLOT = "slot"
+    """An instance of a program of keepalive."""
+
+    @property
+    def is_assigned(self) -> bool:
+        """Whether the init node chooses each run's node; else a line of inittab.ssi names it."""
+        return self is Kind.SLOT
+
+
+class Verb(enum.StrEnum):
+    """What an order asks of a service."""
+
+    START = "start"
+    RESTART = "restart"
+    STOP = "stop"
+
+
+class Active(enum.StrEnum):
+    """systemd's ActiveState."""
+
+    ACTIVE = "active"
+    RELOADING = "reloading"
+    ACTIVATING = "activating"
+    DEACTIVATING = "deactivating"
+    FAILED = "failed"
+    INACTIVE = "inactive"
+
+
+class Order(Record):
+    """The last order for a service. A node carries out each serial number once."""
+
+    verb: Verb
+    serial: Natural = 0
+    level: str = ""
+    """The runlevel in which the order was given."""
+
+
+def _make_key(kind: Kind, name: str, node: int) -> str:
+    return f"{kind}/{name}" if kind.is_assigned else f"{kind}/{name}/{node}"
+
+
+class Run(Record):
+    """A service on one node. The node *holds* the service while processes may exist."""
+
+    kind: Kind
+    name: str
+    node: Natural
+    """0 for an entry that is completed for the whole cluster."""
+    boot: str
+    state: Active
+    serial: Natural = 0
+    """What the run carries out: an order, an assignment, or the turn of a completed entry."""
+    wanted: bool = False
+    pending: bool = False
+    """Whether a unit's start is still under way."""
+    ok: bool = True
+    taken: float = 0.0
+    """When the node took the service: an earlier run, whose release is under way, differs."""
+    pid: Natural = 0
+    started: float = 0.0
+    daemonizes: bool = False
+    """An assigned run's main process, its Unix time, and whether it may yet fork a successor."""
+
+    @property
+    def holds(self) -> bool:
+        """Whether another node must wait before it takes the service over."""
+        return self.state not in {Active.INACTIVE, Active.FAILED}
+
+    @property
+    def is_completed(self) -> bool:
+        """Whether this is an entry that has run to its end."""
+        return self.kind is Kind.ENTRY and self.wanted and not self.holds
+
+    @property
+    def key(self) -> str:
+        """A run replaces the run that has its key. A release replaces no completed entry."""
+        key = _make_key(self.kind, self.name, self.node)
+        return f"{key}/{self.serial}" if self.is_completed else key
+
+    def is_held(self, view: View) -> bool:
+        """Return whether a living node holds the service by this run."""
+        return self.holds and view.is_alive(self.node, self.boot)
+
+    def release(self) -> Run:
+        """Return the run after the end of its processes."""
+        return dataclasses.replace(self, state=Active.INACTIVE, pid=0, daemonizes=False)
+
+
+class Runs(Record):
+    """The only part of the state that says which node runs a service, or has run it.
+
+    A service has at most one present run on each node, which lapses with that node's boot. An
+    assigned service has one run in the cluster, which stays until the next assignment. Each
+    assignment has a serial number of its own, so a report about a former one changes nothing.
+    """
+
+    by_key: Mapping[str, Run] = dataclasses.field(default_factory=dict)
+    """The run that has changed last comes last."""
+    assignments: Natural = 0
+
+    def has(self, run: Run) -> bool:
+        """Return whether the state has this very run."""
+        return self.by_key.get(run.key) == run
+
+    def find(self, view: View, kind: Kind, name: str, node: int) -> Run | None:
+        """Return a service's run on a living node."""
+        run = self.by_key.get(_make_key(kind, name, node))
+        return run if run and run.node == node and view.is_alive(node, run.boot) else None
+
+    def find_assigned(self, kind: Kind, name: str) -> Run | None:
+        """Return a service's last assigned run, which may have ended or lost its node."""
+        return self.by_key.get(_make_key(kind, name, 0))
+
+    def is_present(self, run: Run) -> bool:
+        """Return whether the assignment of `run` has neither ended nor been replaced."""
+        last = self.find_assigned(run.kind, run.name)
+        return last is not None and last.holds and last.serial == run.serial
+
+    def select(self, view: View, kind: Kind | None = None, name: str | None = None) -> list[Run]:
+        """Return the runs on living nodes; None stands for any kind, or any name."""
+        boots = view.boots
+        return [
+            one
+            for one in self.by_key.values()
+            if name in (None, one.name)
+            and kind in (None, one.kind)
+            and boots.get(one.node) == one.boot
+        ]
+
+    def are_held(self, view: View, kind: Kind | None = None, node: int | None = None) -> bool:
+        """Return whether `node`, or any living node, holds a service of `kind`, or of any kind."""
+        return any(one.holds and node in {None, one.node} for one in self.select(view, kind))
+
+    def keep(self, is_kept: Callable[[Run], bool]) -> Runs:
+        """Return the state with only some of its runs."""
+        kept = {key: one for key, one in self.by_key.items() if is_kept(one)}
+        return Runs(kept, self.assignments)
+
+    def put(self, run: Run, view: View) -> Runs:
+        """Return the state with `run`, and without the runs that have lapsed."""
+        boots = view.boots
+        kept = {
+            key: one
+            for key, one in self.by_key.items()
+            if boots.get(one.node) == one.boot or not one.node or one.kind.is_assigned
+        }
+        kept.pop(run.key, None)
+        # Nobody asks for an entry that was stopped.
+        if run.holds or run.is_completed or run.kind is not Kind.ENTRY:
+            kept[run.key] = run
+        return Runs(kept, self.assignments)
+
+    def assign(self, run: Run, view: View) -> Runs:
+        """Return the state in which the node of `run` holds the service by a new assignment."""
+        serial = self.assignments + 1
+        run = dataclasses.replace(run, state=Active.ACTIVATING, serial=serial)
+        return Runs(self.put(run, view).by_key, serial)

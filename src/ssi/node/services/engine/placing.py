@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The init node assigns services to nodes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.services import Assign
+from ssi.node.cluster.state.state import State
+from ssi.node.process.lineages import Choice, Lineages
+from ssi.node.services.engine import plan
+from ssi.node.services.engine.standing import Context
+from ssi.node.services.engine.wants import Demand
+
+
+async def assign_runs(context: Context, demand: Demand) -> None:
+    """Propose each step of the plan once while this node is the init node, until cancelled."""
+    cluster, lineages = context.cluster, context.supervisor.lineages
+    steps: list[Operation[Any]] = []
+    while True:
+        state = cluster.known
+        proposed, steps = steps, []
+        until_s = None
+        if state is not None and state.view.init_node == cluster.node:
+            now = context.clock()
+            steps = plan.list_steps(state, demand, now)
+            vacancies = list(demand.list_vacancies(state))
+            moved = {one.former for one in vacancies if one.may_have_moved}
+            for step in steps:
+                if step in proposed:
+                    continue
+                if isinstance(step, Assign) and step.former in moved:
+                    cluster.propose(await _follow_move(lineages, state, step))
+                else:
+                    cluster.propose(step)
+            waits_s = (one.not_before - now for one in vacancies if one.not_before > now)
+            until_s = min(waits_s, default=None)
+        await _wait_changed(cluster, state, until_s)
+
+
+async def _wait_changed(cluster: Cluster, state: State | None, timeout_s: float | None) -> None:
+    await cluster.changes.wait_within(timeout_s, lambda: cluster.known is not state)
+
+
+async def _follow_move(lineages: Lineages, state: State, step: Assign) -> Assign:
+    """Return `step`; for a process that had left its dead node, the step that follows it."""
+    former = step.former
+    choice = Choice(plan.lineage_of(former.kind, former.name), floats=True)
+    node = await lineages.locate(choice, former.pid)
+    if node is None:
+        return step
+    return Assign(former, node, state.view.boot_of(node), follow=True)

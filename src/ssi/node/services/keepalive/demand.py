@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which registered programs are wanted, and on which nodes, from the replicated state alone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from ssi.node.cluster.state.keepalive import Grow
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.program import Policy, Spread
+from ssi.node.cluster.state.runs import Kind
+from ssi.node.cluster.state.services import Reported
+from ssi.node.cluster.state.slots import ENDS, Goal, Instance, Mode
+from ssi.node.cluster.state.state import State
+from ssi.node.services.engine.lifecycle import Phase
+from ssi.node.services.engine.wants import Demand, Vacancy, Want
+
+LEVELS = "2345"
+"""The runlevels in which registered programs run."""
+
+
+def _may_run(state: State) -> bool:
+    init = state.init
+    return bool(init.level) and init.level in LEVELS and not init.is_going_down
+
+
+def _may_start(state: State) -> bool:
+    return state.keepalive.mode is Mode.ON and _may_run(state)
+
+
+def _list_preferred(instance: Instance, members: Sequence[int]) -> list[int]:
+    program, last = instance.program, instance.run.node
+    if program.policy is Policy.ROUND_ROBIN and last:
+        return sorted(members, key=lambda node: (node <= last, node))
+    named = [program.favoured, *program.backups]
+    return [last, *named] if program.policy is Policy.LAST else named
+
+
+def _make_vacancy(state: State, instance: Instance) -> Vacancy:
+    slot, program, members = instance.slot, instance.program, state.view.members
+    allowed = {node for node in members if program.may_run_on(node)}
+    if program.backups:
+        allowed &= {program.favoured, *program.backups}
+    siblings = (one.name for one in state.keepalive.slots if one.program == slot.program)
+    return Vacancy(
+        instance.run,
+        allowed,
+        preferred=_list_preferred(instance, members),
+        rejected=slot.rejected,
+        beside=[mate.name for mate in state.keepalive.mates_of(slot)],
+        apart=[] if program.spread is Spread.FREE else list(siblings),
+        not_before=slot.wait_until,
+        may_have_moved=program.floats and bool(instance.run.pid),
+    )
+
+
+def _list_missing(state: State) -> Iterator[Grow]:
+    """A program that runs on each node has an instance for each."""
+    for program in state.keepalive.programs.values():
+        if program.spread is Spread.EACH:
+            wanted = sum(program.may_run_on(node) for node in state.view.members)
+            mine = [slot for slot in state.keepalive.slots if slot.program == program.name]
+            leaves = any(slot.goal is Goal.LEAVING for slot in mine)
+            if len(mine) < wanted and not leaves:
+                yield Grow(program.name, len(mine) + 1)
+
+
+class SlotDemand(Demand):
+    """One run for each slot that is neither down nor being stopped."""
+
+    KIND = Kind.SLOT
+
+    def list_wants(self, state: State, _node: int) -> dict[str, Want]:
+        instances = state.services.list_instances(state.view) if _may_run(state) else []
+        return {one.slot.name: Want(one.run) for one in instances if one.slot.is_wanted}
+
+    def may_stop(self, _state: State, _name: str, phase: Phase) -> bool:
+        """Only a run that has had its turn ends the processes that a former run has left."""
+        return phase is not Phase.WAITING
+
+    def list_vacancies(self, state: State) -> Iterator[Vacancy]:
+        instances = state.services.list_instances(state.view) if _may_start(state) else []
+        members = state.view.members
+        # A group that is being ended restarts as a whole.
+        ending = {
+            one.program.group
+            for one in instances
+            if one.program.group
+            and one.is_held
+            and (one.slot.goal in ENDS or one.run.node not in members)
+        }
+        for one in instances:
+            if one.slot.is_wanted and not one.is_held and one.program.group not in ending:
+                yield _make_vacancy(state, one)
+
+    def list_upkeep(self, state: State) -> Iterator[Operation[Any]]:
+        for one in state.services.list_instances(state.view):
+            # A dead node was to stop this program.
+            if one.slot.goal in ENDS and one.run.holds and not one.is_held:
+                yield Reported(one.run.release())
+        if _may_start(state):
+            yield from _list_missing(state)
