@@ -24,6 +24,8 @@ class Process:
     """The node that has the process or its ghost; None once that node has died."""
     code: int | None = None
     is_lost: bool = False
+    sockets: tuple[str, ...] = ()
+    """The names of the sockets that the process has inherited."""
     exec_at: float = 0.0
     """When the launcher answers the start."""
 

@@ -4,11 +4,17 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
+import datetime as dt
+import os
+import socket
 from types import SimpleNamespace
 
 from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
 from ssi.node.base.pids import origin_of
 from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.units import Links
 from ssi.node.process.lineages import FindLineage
 from ssi.node.process.supervision import ProcessExit, ServiceProcess, ServiceSupervisor
 from ssi.node.services.engine.engine import Engine
@@ -17,9 +23,19 @@ from ssi.node.services.engine.standing import Context
 from ssi.node.services.init.entries import Entries
 from ssi.node.services.keepalive.programs import Slots
 from ssi.node.services.units.manager import Manager
+from ssi.node.services.units.timers import Times
 from ssi.node.userland.launcher import Program
 
 ICS = SimpleNamespace(serve=lambda *_: None)
+
+
+@dataclasses.dataclass
+class Kept:
+    """What a node's launcher keeps for the next ssid."""
+
+    jobs: dict = dataclasses.field(default_factory=dict)
+    sockets: dict = dataclasses.field(default_factory=dict)
+    notices: list = dataclasses.field(default_factory=list)
 
 
 class Member:
@@ -35,6 +51,13 @@ class Member:
     def propose(self, operation):
         self._unsent.put_nowait(operation)
 
+    async def commit(self, operation, **_):
+        self.propose(operation)
+        await self._unsent.join()
+        index = len(self._world.states)
+        await self.changes.wait_for(lambda: self.index >= index)
+        await self.wait_shared()
+
     def set_state(self, node, state, _cause):
         self._world.set_state(node, state)
 
@@ -44,6 +67,7 @@ class Member:
             await self._world.pause()
             async with self.sending:
                 self._world.apply(operation)
+            self._unsent.task_done()
 
     async def receive(self):
         world = self._world
@@ -78,16 +102,23 @@ class Member:
 class Launcher:
     """A connection to the launcher, whose jobs outlive ssid. A job runs before ssid hears of it."""
 
-    def __init__(self, world, node, jobs):
-        self.kept = {}
-        self._world, self._node, self._jobs = world, node, jobs
+    def __init__(self, world, node, kept):
+        self.kept = {key: os.dup(one.fileno()) for key, one in kept.sockets.items()}
+        self._sockets = kept.sockets
+        self._world, self._node, self._jobs = world, node, kept.jobs
         self.keys, self._answers = set(), Changes()
         self.is_closed = False
-        for key in jobs:
+        for key in kept.jobs:
             self._answer(key)
 
     async def wait_connected(self):
         pass
+
+    def keep(self, key, fd):
+        self._sockets[key] = self._world.closing.enter_context(socket.socket(fileno=os.dup(fd)))
+
+    def drop(self, key):
+        self._sockets.pop(key).close()
 
     def pid_of(self, key):
         return self._jobs[key].pid if key in self.keys and self._jobs[key].code is None else None
@@ -217,8 +248,10 @@ class Userland:
     async def start_program(self, _supervisor, key, program, mark):
         return await self._run(key, [program.path, *program.args], mark)
 
-    async def start(self, key, _unit, command, mark, _variables, _sockets):
-        return await self._run(key, command.words, mark)
+    async def start(self, key, _unit, command, mark, _variables, sockets):
+        process = await self._run(key, command.words, mark)
+        self._world.processes.all[process.pid].sockets = tuple(name for name, _ in sockets or ())
+        return process
 
     async def load(self, name):
         await self._world.pause()
@@ -234,6 +267,34 @@ class Userland:
     async def clean(self, _run):
         await self._world.pause()
 
+    async def pull(self, name):
+        if name not in self._world.units:
+            raise SsiError(f"Unit {name} not found.")
+        await self.load(name)
+        return {name: Links()}
+
+    async def open_sockets(self, run):
+        await self._world.pause()
+        server, client = socket.socketpair()
+        self._world.clients[run.unit.name] = self._world.closing.enter_context(client)
+        return [server.detach()]
+
+    async def read_zone(self, _name):
+        return dt.UTC
+
+    async def read_timer(self, name):
+        await self._world.pause()
+        return self._world.times.get(name, Times()), self._world.stamps.get(name, 0)
+
+    async def write_times(self, name, times):
+        self._world.times[name] = times
+        self._world.changes.notify()
+        await self._world.pause()
+
+    async def write_stamp(self, name, moment):
+        await self._world.pause()
+        self._world.stamps[name] = moment
+
     async def write_journal(self, _name, _lines):
         pass
 
@@ -241,19 +302,49 @@ class Userland:
         pass
 
 
-class Ssid:
-    """`jobs` and the directory of the saved runs belong to the node's boot."""
+class Mailbox:
+    """In place of NotifySocket. A message stays until its unit has it."""
 
-    def __init__(self, world, node, boot, jobs):
-        self.member, self.jobs = Member(world, node, boot), jobs
-        supervisor = Supervisor(world, self.member, Launcher(world, node, jobs))
-        userland, no_notices = Userland(world, supervisor), SimpleNamespace(open=lambda: None)
+    def __init__(self, world, notices, take):
+        self._world, self._notices, self._take = world, notices, take
+        self._in_order = asyncio.Lock()
+
+    def open(self):
+        pass
+
+    async def run(self):
+        while True:
+            await self._world.changes.wait_for(lambda: self._notices)
+            await self._world.pause()
+            await self.collect()
+
+    async def collect(self, **_):
+        async with self._in_order:
+            while self._notices:
+                await self._take(self._notices[0])
+                del self._notices[0]
+
+
+class Ssid:
+    """`kept` and the directory of the saved runs belong to the node's boot."""
+
+    def __init__(self, world, node, boot, kept):
+        self.member, self.kept = Member(world, node, boot), kept
+        supervisor = Supervisor(world, self.member, Launcher(world, node, kept))
+        userland = Userland(world, supervisor)
         clock = asyncio.get_running_loop().time
         self.context = context = Context(self.member, supervisor, world.directory / boot, clock)
+        self._units = Manager(
+            context,
+            ICS,
+            lambda _: userland,
+            lambda _supervisor, _ics, take: Mailbox(world, kept.notices, take),
+        )
+        world.closing.callback(self._units.close_sockets)
         self.engine = Engine(
             context,
             Entries(context, userland.start_entry),
-            Manager(context, ICS, lambda _: userland, lambda *_: no_notices),
+            self._units,
             Slots(context, userland.start_program),
         )
         self.task = world.spawn(self._run())
@@ -263,3 +354,4 @@ class Ssid:
             group.create_task(self.member.send())
             group.create_task(self.member.receive())
             group.create_task(self.engine.run())
+            group.create_task(self._units.run())

@@ -184,7 +184,7 @@ async def play(world):
     assert not world.processes.living, "a process outlives the shutdown"
     assert len(world.list_starts("shutdown")) == 1
     assert not world.state.runs.are_held(world.state.view)
-    assert not any(ssid.jobs for ssid in world.ssids.values())
+    assert not any(ssid.kept.jobs for ssid in world.ssids.values())
     assert {
         path.suffix for one in world.ssids.values() for path in one.context.directory.iterdir()
     } <= {".unit"}

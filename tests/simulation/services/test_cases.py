@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from simulation.services.world import NODES, list_seeds, simulate
+from simulation.services.world import NODES, list_seeds, simulate, simulated
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.state.init import How, SetShutdown, Shutdown, ShutdownPhase
 from ssi.node.cluster.state.program import KeptProgram, Spread
@@ -17,14 +17,6 @@ from ssi.node.cluster.state.services import Clear, Drop, Register, SetLevel
 from ssi.node.cluster.state.slots import Slot, SlotState
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.services.init.shutdown import STOPPING_S, ShutdownDriver
-
-
-def simulated(play):
-    def test():
-        for seed in list_seeds(3):
-            simulate(play, seed)
-
-    return test
 
 
 def kill(world, name):

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import os
 import random
@@ -12,7 +13,7 @@ import tempfile
 from pathlib import Path
 
 from simulation.services.processes import Processes
-from simulation.services.ssid import Ssid
+from simulation.services.ssid import Kept, Ssid
 from ssi.common.changes import Changes
 from ssi.node.cluster.state.init import SetEntries
 from ssi.node.cluster.state.inittab import parse_inittab
@@ -24,6 +25,8 @@ from ssi.node.cluster.state.slots import Slot
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.units import Links
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
+from ssi.node.services.units.catalog import complete_name
+from ssi.node.services.units.notices import Notice
 from support.operations import transmit
 from support.units import make_unit
 
@@ -31,11 +34,13 @@ NODES = 1, 2, 3
 
 
 class Clock(selectors.SelectSelector):
-    """Jumps to the loop's next timer."""
+    """Jumps to the loop's next timer, unless a unit's socket has a client."""
 
     now_s = 1.0
 
     def select(self, timeout=None):
+        if len(self.get_map()) > 1 and (ready := super().select(0)):
+            return ready
         assert timeout is not None, "the tasks wait for ever"
         self.now_s += timeout + 1e-8
         return []
@@ -53,11 +58,16 @@ class World:
         self.failures, self.ssids, self.units = [], {}, {}
         self.unreadable = set()
         """The units whose files cannot be read the next time."""
+        self.times, self.stamps = {}, {}
+        """The timers' files in the root."""
+        self.clients = {}
+        """The other end of each socket unit's last socket."""
         self.exec_s = 0
         """How much longer than usual a launcher takes to answer a start."""
         self.can_search = True
         """Whether the nodes can look for a lineage's processes."""
         self.processes = Processes(self.delay, self.failures)
+        self.closing = contextlib.ExitStack()
         self._boots, self._tasks = itertools.count(1), []
 
     @property
@@ -103,7 +113,7 @@ class World:
         boot = f"boot{next(self._boots)}"
         self.apply(Coming(node, boot, 1.0))
         self.set_state(node, NodeState.UP)
-        self.ssids[node] = Ssid(self, node, boot, {})
+        self.ssids[node] = Ssid(self, node, boot, Kept())
 
     async def kill_ssid(self, node):
         ssid = self.ssids[node]
@@ -116,7 +126,7 @@ class World:
         await self.kill_ssid(node)
         await self.pause()
         ssid = self.ssids[node]
-        self.ssids[node] = Ssid(self, node, ssid.member.boot, ssid.jobs)
+        self.ssids[node] = Ssid(self, node, ssid.member.boot, ssid.kept)
 
     async def crash(self, node):
         await self.kill_ssid(node)
@@ -143,11 +153,17 @@ class World:
         self.apply(SetEntries(inittab.entries, "3"))
 
     def write_unit(self, name, *lines):
-        self.units[f"{name}.service"] = make_unit(*lines, name=f"{name}.service")
+        self.units[complete_name(name)] = make_unit(*lines, name=complete_name(name))
 
     def order(self, verb, name, **links):
-        unit = f"{name}.service"
+        unit = complete_name(name)
         self.apply(Give({unit: verb}, {unit: Links(**links)}, self.state.init.level))
+
+    def notify(self, process, **values):
+        """The process calls sd_notify(3)."""
+        notice = Notice(process.pid, values, process.mark.lineage)
+        self.ssids[process.mark.node].kept.notices.append(notice)
+        self.changes.notify()
 
     def register(self, name, path="serve", **options):
         self.apply(Register([KeptProgram(name, path, (name,), **options)], [Slot(program=name)]))
@@ -181,7 +197,8 @@ def simulate(play, seed):
             world.boot(node)
         world.write_inittab()
         world.apply(RecordLoaded(Keepalive()))
-        await play(world)
+        with world.closing:
+            await play(world)
         assert not world.failures, world.failures[0]
 
     with (
@@ -198,3 +215,13 @@ def simulate(play, seed):
 def list_seeds(runs):
     first = int(os.environ.get("SIMULATION_SEED", "0"))
     return range(first, first + int(os.environ.get("SIMULATION_RUNS", runs)))
+
+
+def simulated(play):
+    """Return a test that runs `play` with several timings."""
+
+    def test():
+        for seed in list_seeds(3):
+            simulate(play, seed)
+
+    return test

@@ -148,7 +148,7 @@ class Manager(FrontEnd[UnitRunner]):
         while runner.status.phase is Phase.EXITED:
             try:
                 if runner.run.unit.kind == "timer":
-                    await triggers.follow_timer(runner, self._cluster, self._changes)
+                    await triggers.follow_timer(runner, self._context)
                 await triggers.follow_socket(runner, self._cluster, self._changes, self._serve)
             except (OSError, SsiError) as error:
                 logger.warning("%s: %s", runner.name, error)

@@ -58,7 +58,8 @@ def check_usable(unit: Unit) -> None:
         raise SsiError(f"Unit {unit.name} has a bad unit file setting: {fault}.")
 
 
-def _pull(names: Collection[str], *, is_manual: bool) -> dict[str, Links]:
+def pull(names: Collection[str], *, is_manual: bool) -> dict[str, Links]:
+    """Return the units that start with `names`, in a thread of `in_userland`; raises SsiError."""
     catalog = Catalog()
     for unit in map(catalog.load, names):
         check_usable(unit)
@@ -74,16 +75,19 @@ def _pull(names: Collection[str], *, is_manual: bool) -> dict[str, Links]:
     return links
 
 
-async def give(
-    cluster: Cluster, verb: Verb, names: Collection[str], *, is_manual: bool = True
-) -> None:
-    """Give an order for units, and for those that depend on them or that they pull in.
+async def give(cluster: Cluster, verb: Verb, names: Collection[str]) -> None:
+    """Give a user's order for units, and for those that depend on them or that they pull in.
 
     Returns when all nodes know the order; raises SsiError.
     """
-    links = (
-        {} if verb is Verb.STOP else await in_userland(lambda: _pull(names, is_manual=is_manual))
-    )
+    links = {} if verb is Verb.STOP else await in_userland(lambda: pull(names, is_manual=True))
+    await give_pulled(cluster, verb, names, links)
+
+
+async def give_pulled(
+    cluster: Cluster, verb: Verb, names: Collection[str], links: Mapping[str, Links]
+) -> None:
+    """As `give`, with the result of `pull`."""
     state = cluster.state
     followers = () if verb is Verb.START else demand.list_followers(state, names)
     if len({*state.units.links, *links}) > MAX_UNITS:

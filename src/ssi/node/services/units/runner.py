@@ -18,14 +18,14 @@ from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, SKIPPED, UP, Phase
 from ssi.node.services.engine.runner import DONE, Outcome
 from ssi.node.services.engine.standing import Context
-from ssi.node.services.units import demand, sockets
+from ssi.node.services.units import demand
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.following import Follower
 from ssi.node.services.units.notices import NOTIFY_SOCKET, NotifySocket
 from ssi.node.services.units.standing import UnitRun, UnitStanding
 from ssi.node.services.units.syntax import parse_signal
-from ssi.node.services.units.unit import Unit, make_rules
+from ssi.node.services.units.unit import make_rules
 from ssi.node.services.units.workplace import Workplace
 
 logger = logging.getLogger(__name__)
@@ -50,7 +50,7 @@ class UnitRunner(UnitStanding):
         """A socket unit's sockets, or an instance's connection."""
         self.follower = Follower(self, context.supervisor, notices)
         self._notices = notices
-        self._workplace = workplace
+        self.workplace = workplace
         self._opening: asyncio.Task[None] | None = None
         self.duties.append((lambda: self.status.alarm, self._wait_alarm))
         self.duties.append((lambda: True, self._write_journal))
@@ -63,7 +63,7 @@ class UnitRunner(UnitStanding):
                 logger.log(
                     logging.WARNING if is_error else logging.DEBUG, "%s: %s", self.name, text
                 )
-            await self._workplace.write_journal(self.name, lines)
+            await self.workplace.write_journal(self.name, lines)
 
     async def _watch_main(self) -> None:
         await self.follower.watch()
@@ -82,12 +82,12 @@ class UnitRunner(UnitStanding):
         if phase is Phase.FIND:
             return await self.follower.find_first()
         if phase in AT_REST:
-            self._workplace.close()
+            self.workplace.close()
         return await super()._carry_out(phase)
 
     async def reread(self) -> str:
         """Read the unit's files again; return why the unit cannot start, or ""."""
-        unit, its = await self._workplace.load(self.name)
+        unit, its = await self.workplace.load(self.name)
         if not unit.paths or unit.name != self.name:
             return "the unit is masked" if unit.is_masked else "the unit is not found"
         fault = find_fault(unit)
@@ -127,15 +127,15 @@ class UnitRunner(UnitStanding):
     async def _prepare(self) -> Outcome:
         unit = self.run.unit
         self.update(own_run=not demand.runs_once(self._cluster.state, self.run.parent or self.name))
-        if (outcome := await self._workplace.prepare(self.run, self.key)) != DONE:
+        if (outcome := await self.workplace.prepare(self.run, self.key)) != DONE:
             return outcome
         if unit.kind == "socket" and not self.fds:
-            self._opening = asyncio.create_task(self._open_sockets(unit))
+            self._opening = asyncio.create_task(self._open_sockets())
             await asyncio.shield(self._opening)
         return DONE
 
-    async def _open_sockets(self, unit: Unit) -> None:
-        self.fds = await self.in_its_view(lambda: sockets.open_sockets(unit))
+    async def _open_sockets(self) -> None:
+        self.fds = await self.workplace.open_sockets(self.run)
         for index, fd in enumerate(self.fds):
             self._supervisor.launcher.keep(f"{self._prefix}{index}", fd)
 
@@ -166,7 +166,7 @@ class UnitRunner(UnitStanding):
             connection = [("connection", fd) for fd in self.fds]
             given = connection if self.run.parent else self._list_sockets(self.run)
         try:
-            return await self._workplace.start(
+            return await self.workplace.start(
                 self.key, self.run.unit, command, self.mark, self._list_variables(), given
             )
         except (FileNotFoundError, PermissionError) as error:
@@ -212,7 +212,7 @@ class UnitRunner(UnitStanding):
 
     def forget(self) -> None:
         self._close_sockets()
-        self._workplace.close()
+        self.workplace.close()
         super().forget()
 
     async def _clean(self) -> Outcome:
@@ -223,7 +223,7 @@ class UnitRunner(UnitStanding):
             await asyncio.wait([self._opening])
         self._close_sockets()
         if unit.kind in {"service", "socket"} and self.status.result != SKIPPED:
-            await self._workplace.clean(self.run)
+            await self.workplace.clean(self.run)
             await self._supervisor.sync()
         return DONE
 

@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 import os
 import socket
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -19,12 +18,12 @@ from ssi.node.base.waiting import wait_readable
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.runs import Kind, Verb
 from ssi.node.cluster.state.view import View
-from ssi.node.services.units import demand, stamps, timers
+from ssi.node.services.engine.standing import Context
+from ssi.node.services.units import demand, timers
 from ssi.node.services.units.calendar import parse_event
-from ssi.node.services.units.orders import give
+from ssi.node.services.units.orders import give_pulled
 from ssi.node.services.units.runner import UnitRunner
 from ssi.node.services.units.timers import Times
-from ssi.node.userland.inside import in_userland
 
 CLOCK_S = 60.0
 """A timer notices within this time that the clock was set."""
@@ -39,19 +38,15 @@ PAUSE_S = 1.0
 async def _begin_timer(runner: UnitRunner, view: View) -> tuple[Times, float]:
     """Return a timer's times and its stamp. On its next node, a timer goes on where it was."""
     run = runner.run
-
-    def begin() -> tuple[Times, float]:
-        times = stamps.read_record(runner.name, Times)
-        if times.life != view.life:
-            times = Times(view.life, booted=min(one.time for one in view.transitions))
-        if times.serial != run.status.serial:
-            times = replace(times, serial=run.status.serial, began=run.began)
-            stamps.write_record(runner.name, times)
-        if run.unit.flag("Persistent") and not stamps.read_stamp(runner.name):
-            stamps.write_stamp(runner.name, times.began)
-        return times, stamps.read_stamp(runner.name)
-
-    return await in_userland(begin)
+    times, stamp = await runner.workplace.read_timer(runner.name)
+    if times.life != view.life:
+        times = Times(view.life, booted=min(one.time for one in view.transitions))
+    if times.serial != run.status.serial:
+        times = await _save(runner, replace(times, serial=run.status.serial, began=run.began))
+    if run.unit.flag("Persistent") and not stamp:
+        stamp = times.began
+        await runner.workplace.write_stamp(runner.name, stamp)
+    return times, stamp
 
 
 def _runs(cluster: Cluster, service: str) -> bool:
@@ -63,11 +58,15 @@ def _runs(cluster: Cluster, service: str) -> bool:
     )
 
 
+async def _order_start(runner: UnitRunner, cluster: Cluster, name: str) -> None:
+    await give_pulled(cluster, Verb.START, [name], await runner.workplace.pull(name))
+
+
 async def _start(runner: UnitRunner, cluster: Cluster, name: str) -> None:
     """Order a unit's start, and log a refusal. An order that has timed out still takes effect."""
     while True:
         try:
-            await give(cluster, Verb.START, [name], is_manual=False)
+            await _order_start(runner, cluster, name)
         except SsiError as error:
             runner.log(f"starting {name}: {error}")
         except OSError as error:
@@ -78,7 +77,7 @@ async def _start(runner: UnitRunner, cluster: Cluster, name: str) -> None:
 
 
 async def _save(runner: UnitRunner, times: Times) -> Times:
-    await in_userland(partial(stamps.write_record, runner.name, times))
+    await runner.workplace.write_times(runner.name, times)
     return times
 
 
@@ -88,15 +87,16 @@ async def _elapse(runner: UnitRunner, cluster: Cluster, times: Times) -> None:
     order = cluster.state.units.orders.get(service)
     if not order or order.serial < times.owed:
         await _start(runner, cluster, service)
-    await in_userland(partial(stamps.write_stamp, runner.name, times.elapsed))
+    await runner.workplace.write_stamp(runner.name, times.elapsed)
 
 
-async def follow_timer(runner: UnitRunner, cluster: Cluster, changes: Changes) -> None:
+async def follow_timer(runner: UnitRunner, context: Context) -> None:
     """Start the timer's service each time that the timer elapses, until cancelled."""
+    cluster, changes, clock = context.cluster, context.changes, context.clock
     unit, service = runner.run.unit, runner.run.unit.triggered
     action = runner.status.action
     names = {parse_event(text).zone for text in unit.all("OnCalendar")}
-    zones = await in_userland(lambda: {name: timers.read_zone(name) for name in names})
+    zones = {name: await runner.workplace.read_zone(name) for name in names}
     times, stamp = await _begin_timer(runner, cluster.state.view)
 
     save = partial(_save, runner)
@@ -117,19 +117,19 @@ async def follow_timer(runner: UnitRunner, cluster: Cluster, changes: Changes) -
             times = await save(replace(times, owed=0))
         if _runs(cluster, service):
             if times.active <= times.inactive:
-                times = await save(replace(times, active=time.time()))
+                times = await save(replace(times, active=clock()))
             runner.update(due=None, elapsed=times.elapsed or stamp)
             await changes.wait_for(lambda: is_started_again() or not _runs(cluster, service))
             continue
         if times.active > times.inactive:
-            times = await save(replace(times, inactive=time.time()))
+            times = await save(replace(times, inactive=clock()))
         due = timers.find_elapse(unit, times, stamp, zones)
         runner.update(due=due, elapsed=times.elapsed or stamp)
-        if due is None or due > time.time():
-            left_s = min(CLOCK_S, due - time.time()) if due else None
+        if due is None or due > clock():
+            left_s = min(CLOCK_S, due - clock()) if due else None
             await changes.wait_within(left_s, lambda: is_started_again() or _runs(cluster, service))
             continue
-        stamp = time.time()
+        stamp = clock()
         owed = cluster.state.units.serial + 1
         times = await save(replace(times, elapsed=stamp, active=stamp, owed=owed))
         faults.hit("timer-elapsed")
@@ -181,5 +181,5 @@ async def follow_socket(
                 with contextlib.suppress(BlockingIOError, ConnectionError):
                     await serve(runner, ready.accept()[0].detach())
             elif not is_served():
-                await give(cluster, Verb.START, [unit.triggered], is_manual=False)
+                await _order_start(runner, cluster, unit.triggered)
                 await asyncio.sleep(PAUSE_S)

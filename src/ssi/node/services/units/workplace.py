@@ -3,11 +3,14 @@
 
 from __future__ import annotations
 
+import datetime as dt
+
 from ssi.common.tools import OWN_PATH
 from ssi.node.base.scripts import read_script
+from ssi.node.cluster.state.units import Links
 from ssi.node.services.engine.lifecycle import SKIPPED
 from ssi.node.services.engine.runner import DONE, Outcome
-from ssi.node.services.units import execution, forwarding, journal, sockets
+from ssi.node.services.units import execution, forwarding, journal, orders, sockets, stamps, timers
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.commands import UnitCommands
 from ssi.node.services.units.conditions import find_unmet
@@ -60,3 +63,31 @@ class Workplace(UnitCommands):
     async def write_journal(self, name: str, lines: list[tuple[str, bool]]) -> None:
         """Log ssid's lines about a unit; each says whether it is an error."""
         await in_userland(lambda: journal.write(name, lines))
+
+    # -- for the triggers --------------------------------------------------------------------------
+
+    async def pull(self, name: str) -> dict[str, Links]:
+        """Return the units that start when a trigger starts `name`."""
+        return await in_userland(lambda: orders.pull([name], is_manual=False))
+
+    async def open_sockets(self, run: UnitRun) -> list[int]:
+        """Return a socket unit's listening sockets."""
+        return await in_userland(lambda: sockets.open_sockets(run.unit), own_run=run.own_run)
+
+    async def read_zone(self, name: str) -> dt.tzinfo:
+        """Return a time zone; the cluster's own has no name."""
+        return await in_userland(lambda: timers.read_zone(name))
+
+    async def read_timer(self, name: str) -> tuple[timers.Times, float]:
+        """Return a timer's times and its stamp."""
+        return await in_userland(
+            lambda: (stamps.read_record(name, timers.Times), stamps.read_stamp(name))
+        )
+
+    async def write_times(self, name: str, times: timers.Times) -> None:
+        """Leave a timer's times for its next node."""
+        await in_userland(lambda: stamps.write_record(name, times))
+
+    async def write_stamp(self, name: str, moment: float) -> None:
+        """Set the time of a timer's stamp."""
+        await in_userland(lambda: stamps.write_stamp(name, moment))
