@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from simulation.services.world import simulate, simulated
+from simulation.services.world import World, list_seeds, simulate, simulated
 from ssi.node.cluster.state.runs import Verb
 
 
@@ -15,6 +15,24 @@ def start_timer(world, *lines):
     world.write_unit("tick", "Type=oneshot", "ExecStart=job tick")
     world.write_unit("tick.timer", *lines)
     world.order(Verb.START, "tick.timer")
+
+
+@pytest.mark.parametrize("fault", [World.restart_ssid, World.crash])
+@pytest.mark.parametrize("seed", list_seeds(10))
+def test_an_elapse_starts_its_service_once_whenever_the_timer_is_interrupted(fault, seed):
+    async def play(world):
+        world.write_inittab("tk:3:service@3:tick")
+        start_timer(world, "OnActiveSec=200")
+        await world.settle()
+        await world.changes.wait_for(lambda: world.times["tick.timer"].owed)
+        for _ in range(seed % 5):
+            await world.pause()
+        await fault(world, 1)
+        await world.settle(500)
+        assert world.list_starts("tick") == [3]
+        assert world.stamps["tick.timer"] == world.times["tick.timer"].elapsed
+
+    simulate(play, seed)
 
 
 @simulated

@@ -84,8 +84,10 @@ async def _save(runner: UnitRunner, times: Times) -> Times:
 async def _elapse(runner: UnitRunner, cluster: Cluster, times: Times) -> None:
     """Order the owed start, unless a killed ssid or a dead node has given that order."""
     service = runner.run.unit.triggered
-    order = cluster.state.units.orders.get(service)
-    if not order or order.serial < times.owed:
+    state = cluster.state
+    # The order lapses when the service ends; its run still has the number.
+    traces = state.units.orders.get(service), *state.runs.select(state.view, Kind.UNIT, service)
+    if not any(one and one.serial >= times.owed for one in traces):
         await _start(runner, cluster, service)
     await runner.workplace.write_stamp(runner.name, times.elapsed)
 
