@@ -139,3 +139,16 @@ async def test_the_watchdog_ends_a_silent_service_and_none_whose_ssid_was_away(w
     for nodes in [1], []:
         await world.settle()
         assert world.list_nodes("dog") == nodes
+
+
+@simulated
+async def test_a_notice_in_time_counts_although_ssid_returns_after_the_deadline(world):
+    world.write_unit("one", "Type=notify", "ExecStart=serve one", "TimeoutStartSec=150")
+    world.order(Verb.START, "one")
+    await world.settle()
+    await world.kill_ssid(1)
+    world.notify(world.find_one("one"), READY="1")
+    await world.settle()
+    await world.restart_ssid(1)
+    await world.settle()
+    assert world.list_nodes("one") == [1]

@@ -119,8 +119,12 @@ class Runner(Standing[R], abc.ABC):
     async def _wait_deadline(self) -> None:
         if (deadline := self.status.deadline) is not None:
             await asyncio.sleep(deadline - asyncio.get_running_loop().time())
+            await self._catch_up()
             if self.status.deadline == deadline:
                 self.apply(lifecycle.on_timeout)
+
+    async def _catch_up(self) -> None:
+        """Take what the service has said while ssid was away."""
 
     async def _watch_main(self) -> None:
         pid = self.status.main

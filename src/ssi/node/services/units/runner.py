@@ -68,6 +68,11 @@ class UnitRunner(UnitStanding):
     async def _watch_main(self) -> None:
         await self.follower.watch()
 
+    async def _catch_up(self) -> None:
+        # Only on this node: a timeout must not wait for another node's ssid.
+        if self.run.unit.notifies and self.status.main:
+            await self._notices.collect(everywhere=False)
+
     async def _wait_alarm(self) -> None:
         if (alarm := self.status.alarm) is not None:
             await asyncio.sleep(alarm - asyncio.get_running_loop().time())
