@@ -21,7 +21,7 @@ import argparse
 from ssi.cli import net
 from ssi.cli.output import print_json, print_line
 from ssi.host.cluster.client.asking import ask
-from ssi.host.cluster.faults import Injected
+from ssi.host.cluster.faults import parse_fault
 from ssi.host.cluster.requests import Fault
 from ssi.host.cluster.spec import choose_running
 
@@ -31,12 +31,10 @@ add_arguments = net.add_arguments
 def run(args: argparse.Namespace) -> int:
     """Change or show the faults."""
     words = net.read_words(args, "fault")
-    commands = [] if words == ["show"] else [words]
-    if commands:
-        Injected().after(words)  # a usage error needs no running cluster
-    answer = ask(choose_running(args.cluster), Fault(commands))
+    changes = [] if words == ["show"] else [parse_fault(words)]
+    answer = ask(choose_running(args.cluster), Fault(changes))
     if args.json:
-        print_json({"network": answer.network.to_json(), "nodes": answer.nodes})
+        print_json({"network": answer.network.dump(), "nodes": answer.nodes})
     else:
-        print_line("\n".join(Injected(answer.network, answer.nodes).render()) or "no faults")
+        print_line("\n".join(answer.render()) or "no faults")
     return 0

@@ -21,7 +21,7 @@ from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.client import asking
 from ssi.host.cluster.requests import Net
 from ssi.host.cluster.spec import choose_running
-from ssi.host.net.faults import Faults, parse_faults, render_faults
+from ssi.host.net.faults import parse_net_change, render_faults
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -52,18 +52,17 @@ def read_words(args: argparse.Namespace, verb: str) -> list[str]:
 def run(args: argparse.Namespace) -> int:
     """Change or show the faults of a cluster's network."""
     words = read_words(args, "net")
-    if words != ["show"]:
-        # Parse before the first request, so that a usage error needs no running cluster.
-        parse_faults(words, Faults())
+    # Parse before the first request, so that a usage error needs no running cluster.
+    change = None if words == ["show"] else parse_net_change(words)
     place = choose_running(args.cluster)
     faults = asking.ask(place, Net()).faults
-    if words != ["show"]:
-        faults = asking.ask(place, Net(parse_faults(words, faults).to_json())).faults
+    if change:
+        faults = asking.ask(place, Net(faults.after(change))).faults
         named = {node for group in faults.groups for node in group}
         if absent := named - list_nodes(place):
             talk(f"node {fold_nodes(absent)} is not up: the partition applies once it starts")
     if args.json:
-        print_json({"is": "done", "faults": faults.to_json()})
+        print_json({"is": "done", "faults": faults.dump()})
         return 0
     for line in render_faults(faults):
         print_line(line)

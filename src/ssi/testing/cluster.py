@@ -21,6 +21,7 @@ from ssi.common.logline import now_us, render_time
 from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.client.asking import Conversation
+from ssi.host.cluster.faults import parse_fault
 from ssi.host.cluster.requests import A, Answered, Discard, Disown, Fault, Remove, Status
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.host.disk import try_lock
@@ -278,7 +279,7 @@ class Cluster:
     def fault(self, *words: str) -> Iterator[None]:
         """Have the fault ``ssi fault WORDS`` during the block. Blocks may nest and overlap."""
         block = os.urandom(8).hex()
-        self._ask(Fault([words], block))
+        self._ask(Fault([parse_fault(words)], block))
         self._note(*words)
         try:
             yield

@@ -147,7 +147,7 @@ class Story:
             missing = {*self.numbers, len(self.numbers) + 2} - up
             await world.do(AddOn(sorted(missing), host=MAIN))
             await world.wait_whole(*up, *missing)
-            assert (await world.do(Stop(60)))["killed"] == []
+            assert (await world.do(Stop(60))).killed == []
 
 
 ACTS = {

@@ -44,7 +44,7 @@ async def start(world, count, hosts=None):
 
 
 async def list_losses(world):
-    return {loss.node: loss.why for loss in (await world.do(Status()))["lost"]}
+    return {loss.node: loss.why for loss in (await world.do(Status())).lost}
 
 
 async def wait_stage(world, node, stage):
@@ -79,9 +79,9 @@ async def test_any_nodes_in_any_order(world):
     await world.do(Add([2]))
     await world.do(Remove([1]))
     await world.wait_whole(2, 3, 5)
-    assert (await world.do(Add([1, 3, 4, 5])))["nodes"] == [1, 4]
+    assert (await world.do(Add([1, 3, 4, 5]))).nodes == [1, 4]
     await world.wait_whole(1, 2, 3, 4, 5)
-    assert (await world.do(Add([1, 2, 3, 4, 5])))["nodes"] == []
+    assert (await world.do(Add([1, 2, 3, 4, 5]))).nodes == []
 
 
 @simulated
@@ -133,7 +133,7 @@ async def test_an_add_that_ends_leaves_the_others_alone(world, stage, last):
     adding = world.ask(Add(list(range(4, last + 1))), line)
     await wait_stage(world, 4, stage)
     line.hang_up()
-    assert (await adding)["cancelled"]
+    assert (await adding).cancelled
     assert world.is_whole(1, 2, 3)
     await world.wait(lambda: not world.switch.apart, "nodes stay apart", 5)
 
@@ -151,7 +151,7 @@ async def test_an_add_during_a_large_start_costs_no_node(world):
     starting = world.ask(Start(nodes))
     await wait_stage(world, 1, Stage.BOOTING)
     await world.do(Add([5]))
-    assert (await starting)["failed"] == []
+    assert (await starting).failed == []
     await world.wait_whole(*nodes)
 
 
@@ -164,10 +164,10 @@ async def test_an_add_waits_for_the_joiners_of_another_start(world, booting):
     line = Line(None)
     cancelled, failing = world.ask(Add([5]), line), world.ask(Add([20]))
     asyncio.get_running_loop().call_later(2, line.hang_up)
-    assert (await world.do(Add([5])))["failed"] == []
+    assert (await world.do(Add([5]))).failed == []
     assert world.supervisor.state.members[5].is_ready
-    assert (await cancelled)["cancelled"]
-    assert (await failing)["failed"] == [20]
+    assert (await cancelled).cancelled
+    assert (await failing).failed == [20]
 
 
 @simulated
@@ -175,11 +175,11 @@ async def test_a_cluster_grows_without_a_joiner_that_fails(world):
     await start(world, 2)
     world.hosts.broken.add(7)
     answer = await world.do(Add(list(range(3, 21))))
-    assert answer["failed"] == [7]
-    await world.wait_whole(1, 2, *answer["nodes"])
+    assert answer.failed == [7]
+    await world.wait_whole(1, 2, *answer.nodes)
     assert await list_losses(world) == {7: "the node did not come up: node7 has no room"}
     assert {node.token_ms for node in world.list_living()} == {20 * TOKEN_EACH_MS}
-    assert (await world.do(Stop()))["killed"] == []
+    assert (await world.do(Stop())).killed == []
     assert not any(node.has_left for node in world.latest.values())
 
 
@@ -213,10 +213,10 @@ async def test_a_founder_that_dies_has_a_successor(world):
     await world.split([1], [2, 3])
     adding = world.ask(Add([2, 3]))
     await asyncio.sleep(30)
-    rows = (await world.do(Status()))["nodes"]
-    assert [(row["state"], row["ring"]) for row in rows[1:]] == [("ring", [2, 3])] * 2
+    rows = (await world.do(Status())).nodes
+    assert [(row.state, row.ring) for row in rows[1:]] == [("ring", [2, 3])] * 2
     await world.do(Remove([1]))
-    assert (await adding)["nodes"] == [2, 3]
+    assert (await adding).nodes == [2, 3]
 
 
 @pytest.mark.parametrize(
@@ -312,14 +312,14 @@ async def test_a_clean_node_that_has_left_is_not_late(world):
     await wait_stage(world, 3, Stage.LEFT)
     stall(world.latest[3])
     assert world.latest[3].is_alive
-    assert (await stopping)["killed"] == [2]
+    assert (await stopping).killed == [2]
 
 
 @simulated
 async def test_a_stop_kills_the_nodes_that_are_late(world):
     await start(world, 3)
     world.latest[2].ssid_stalls_until_s = math.inf
-    assert (await world.do(Stop()))["killed"] == [2]
+    assert (await world.do(Stop())).killed == [2]
     assert not await list_losses(world)
 
 
@@ -396,23 +396,23 @@ async def test_a_joiner_has_its_whole_time_to_form_a_ring(world):
     (starting,) = world.supervisor.state.starts
     time_s = await measure_with_pause(world, lambda: not starting.failures)
     assert time_s == BOOT_S + (FEW + 1) * BOOT_EACH_S
-    assert (await adding)["failed"] == [FEW + 1]
+    assert (await adding).failed == [FEW + 1]
 
 
 # -- answers ---------------------------------------------------------------------------------------
 
 
 @simulated
-async def test_the_client_drops_no_field_of_an_answer(world):
-    async def check(request, *unused):
+async def test_the_client_reads_each_answer_as_it_was_sent(world):
+    async def check(request):
         sent = wire.decode(wire.encode(await world.do(request)))
         read = wire.decode(wire.encode(request.load_answer(sent)))
-        assert read == {key: sent[key] for key in sent.keys() - {"is", *unused}}
+        assert read == sent
 
-    await check(Start([1, 2, 3], FAR), "cancelled")
+    await check(Start([1, 2, 3], FAR))
     crash(world.latest[2])
     await world.wait_whole(1, 3)
-    await check(Status(), "id")
+    await check(Status())
     await check(Remove([3]))
     await check(Stop())
 

@@ -95,7 +95,7 @@ class World:
 
     async def split(self, *sides):
         """Without `sides`, heal the network."""
-        await self.ask(requests.Net(Faults(tuple(map(frozenset, sides))).to_json()))
+        await self.ask(requests.Net(Faults(tuple(map(frozenset, sides)))))
 
     async def wait(self, condition, complaint, within_s=LONGEST_S):
         until_s = self.hosts.read_clock() + within_s

@@ -48,8 +48,8 @@ def test_net(scripted, capsys):
 
 def test_fault(scripted, capsys):
     nodes = {"2": {"paused": False, "skew_s": -30.0, "disk_fails": False, "disk_delay_ms": 0}}
-    scripted.answer("fault", network=NETWORK, nodes=nodes)
+    scripted.answer("change-faults", network=NETWORK, nodes=nodes)
     assert read_json(capsys, "fault") == {"network": NETWORK, "nodes": nodes}
     assert main(["fault", "skew", "2", "-30s"]) == 0
-    assert scripted.requests[1]["commands"] == [["skew", "2", "-30s"]]
+    assert scripted.requests[1]["changes"] == [{"is": "skew", "node": 2, "skew_s": -30.0}]
     assert capsys.readouterr().out == "test network: partition 1 | 2\nnode2: clock -30s\n"

@@ -10,6 +10,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError
 from ssi.common.tagged import Dispatcher
 from ssi.host.cluster import requests as r
+from ssi.host.net.faults import Heal
 
 LINES = {
     m.Hello(1, False, "b"): '"is":"hello","node":1,"restarted":false,"boot":"b"',
@@ -27,7 +28,7 @@ LINES = {
         '"faults":{"paused":false,"skew_s":0.0,"disk_fails":false,"disk_delay_ms":0}'
     ),
     r.Pause(True): '"do":"pause","paused":true',
-    r.Fault((("heal",),)): '"do":"fault","commands":[["heal"]]',
+    r.Fault((Heal(),)): '"do":"change-faults","changes":[{"is":"heal"}]',
     m.Held(): '"is":"held"',
     m.RootClean(): '"is":"root-clean"',
     m.Going("halt"): '"is":"going","how":"halt"',

@@ -10,9 +10,11 @@ import threading
 
 import pytest
 
-from ssi.common import packets
+from ssi.common import packets, wire
 from ssi.common.errors import Busy, UsageError
 from ssi.common.packets import Kind
+from ssi.host.cluster.faults import parse_fault
+from ssi.host.cluster.requests import Fault
 from ssi.host.cluster.spec import remove_runtime
 from ssi.testing import Cluster, CommandFailed, NodeLost, SsiError, wait_until
 from support.scripted import make_row
@@ -29,7 +31,7 @@ class Started(Cluster):
 @pytest.fixture
 def cluster(scripted, monkeypatch, tmp_path):
     """A cluster whose test has changed its home."""
-    scripted.answer("fault", network={"groups": [], "links": []}, nodes={})
+    scripted.answer("change-faults", network={"groups": [], "links": []}, nodes={})
     scripted.place.spec.write_text("{}")
     scripted.place.root.write_text("files")
     with Started() as started:
@@ -143,7 +145,8 @@ def test_a_fault_ends_with_its_block(cluster, scripted, fault, words):
     with pytest.raises(KeyError), fault(cluster):
         raise KeyError
     begin, end = scripted.requests
-    assert (begin["commands"], end["commands"]) == ([words.split()], [])
+    assert wire.load(Fault, begin).changes == [parse_fault(words.split())]
+    assert end["changes"] == []
     assert begin["block"] == end["block"]
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The supervisor's answers, as clients read them.
+"""The supervisor's answers.
 
 A field has a default if an older supervisor does not send it. `ssi ls --json` and
 `Cluster.status()` have the fields' names as their keys.
@@ -7,25 +7,21 @@ A field has a default if an older supervisor does not send it. `ssi ls --json` a
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Self
+from collections.abc import Sequence
 
-from ssi.common import wire
-from ssi.common.hostmessages import NodeFaults
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Message, Record, Value
+from ssi.common.wire import Message, Record
 from ssi.host.cluster.losses import Loss
 from ssi.host.far.placement import MAIN
 from ssi.host.net.faults import Faults
 
 
-class Answer(Value):
+class Answer(Record):
     """The base of answers; by itself, it only says that the request is done."""
 
-    @classmethod
-    def load(cls, message: Message) -> Self:
-        """Return the answer in `message`, or raise ProtocolError."""
-        return wire.load(cls, message)
+    def dump(self) -> Message:
+        """Return the answer for the wire."""
+        return {"is": "done", **vars(self)}
 
 
 class NodeStatus(Record):
@@ -62,6 +58,7 @@ class ClusterStatus(Answer):
     paused: str = ""
     """Who has paused the cluster, if anybody."""
     owner: int = 0
+    id: int = 0
 
     @property
     def running(self) -> list[int]:
@@ -80,6 +77,8 @@ class NodesBooted(Answer):
     nodes: list[NodeNumber]
     notes: Sequence[str]
     failed: Sequence[NodeNumber] = ()
+    cancelled: bool = False
+    """Whether the client has left, which has ended the new nodes."""
 
 
 class NodesCrashed(Answer):
@@ -100,22 +99,6 @@ class NetFaults(Answer):
     """The faults of the interconnect."""
 
     faults: Faults
-
-    @classmethod
-    def load(cls, message: Message) -> Self:
-        return cls(Faults.from_json(message.get("faults")))
-
-
-class InjectedFaults(Answer):
-    """The faults of the test network and of the nodes."""
-
-    network: Faults
-    nodes: Mapping[int, NodeFaults]
-
-    @classmethod
-    def load(cls, message: Message) -> Self:
-        nodes = wire.get(message, "nodes", Mapping[NodeNumber, NodeFaults])
-        return cls(Faults.from_json(message.get("network")), nodes)
 
 
 class PublishedPorts(Answer):

@@ -5,49 +5,76 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Annotated
 
-from ssi.common.errors import UsageError
+from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.hostmessages import NodeFaults
-from ssi.common.nodes import parse_node
-from ssi.common.wire import Value
+from ssi.common.nodes import NodeNumber, parse_node
+from ssi.host.cluster.answers import Answer
 from ssi.host.durations import SECOND_US, UNITS_US, parse_duration_us
-from ssi.host.net.faults import Faults, parse_delay, parse_faults, render_faults
+from ssi.host.net.faults import (
+    LONGEST_DELAY_US,
+    FaultChange,
+    Faults,
+    Heal,
+    parse_delay,
+    parse_net_change,
+    render_faults,
+)
 
 MAX_SKEW_US = 10_000 * UNITS_US["d"]
 
 
-class Injected(Value):
+class Freeze(FaultChange, kind="freeze"):
+    """Freeze a node's programs, or let them go on."""
+
+    node: NodeNumber
+    paused: bool
+
+
+class Skew(FaultChange, kind="skew"):
+    """Set a node's date apart from the cluster's."""
+
+    node: NodeNumber
+    skew_s: float
+
+    def __post_init__(self) -> None:
+        if abs(self.skew_s) * SECOND_US > MAX_SKEW_US:
+            raise ProtocolError(f"faults: {self.skew_s} s is not a skew")
+
+
+class SpoilDisk(FaultChange, kind="disk"):
+    """Let a node's data disk fail or be slow; with neither, it works again."""
+
+    node: NodeNumber
+    fails: bool = False
+    delay_ms: Annotated[int, range(LONGEST_DELAY_US // 1000 + 1)] = 0
+
+
+class Injected(Answer):
     """The faults of the test network and of the nodes; without arguments: none."""
 
     network: Faults = dataclasses.field(default_factory=Faults)
-    nodes: Mapping[int, NodeFaults] = dataclasses.field(default_factory=dict)
+    nodes: Mapping[NodeNumber, NodeFaults] = dataclasses.field(default_factory=dict)
 
     def of(self, node: int) -> NodeFaults:
         """Return the faults of a node."""
         return self.nodes.get(node, NodeFaults())
 
-    def after(self, words: Sequence[str]) -> Injected:
-        """Return the faults after a command such as ``skew 2 30s``; raises UsageError."""
-        changes: dict[str, Any]
-        match list(words):
-            case ["heal"]:
+    def after(self, change: FaultChange) -> Injected:
+        """Return the faults after a change."""
+        match change:
+            case Heal():
                 return Injected()
-            case ["partition" | "cut" | "drop" | "delay", *_]:
-                return Injected(parse_faults(words, self.network), self.nodes)
-            case ["pause" | "resume" as verb, _]:
-                changes = {"paused": verb == "pause"}
-            case ["skew", _, time]:
-                changes = {"skew_s": _parse_skew(time)}
-            case ["disk", _, "fail" | "ok" as state]:
-                changes = {"disk_fails": state == "fail", "disk_delay_ms": 0}
-            case ["disk", _, "slow", time]:
-                changes = {"disk_fails": False, "disk_delay_ms": _parse_slowness(time)}
+            case Freeze(node, paused):
+                own = dataclasses.replace(self.of(node), paused=paused)
+            case Skew(node, skew_s):
+                own = dataclasses.replace(self.of(node), skew_s=skew_s)
+            case SpoilDisk(node, fails, delay_ms):
+                own = dataclasses.replace(self.of(node), disk_fails=fails, disk_delay_ms=delay_ms)
             case _:
-                raise UsageError(f"{' '.join(words)!r} is no fault", hint="see `ssi fault -h`")
-        node = parse_node(words[1])
-        changed = dataclasses.replace(self.of(node), **changes)
-        return Injected(self.network, {**self.nodes, node: changed})
+                return Injected(self.network.after(change), self.nodes)
+        return Injected(self.network, {**self.nodes, node: own})
 
     def render(self) -> Iterator[str]:
         """Yield a line for each fault."""
@@ -64,9 +91,25 @@ class Injected(Value):
                 yield f"node{node}: disk slow {faults.disk_delay_ms}ms"
 
 
-def find_node(words: Sequence[str]) -> int:
-    """Return the node whose boot a valid command is for; 0 if it is for the network."""
-    return parse_node(words[1]) if words[0] in {"pause", "resume", "skew", "disk"} else 0
+def find_target(change: FaultChange) -> int:
+    """Return the node whose boot a change is for; 0 if it is for the network."""
+    return change.node if isinstance(change, Freeze | Skew | SpoilDisk) else 0
+
+
+def parse_fault(words: Sequence[str]) -> FaultChange:
+    """Parse a command such as ``skew 2 30s``; raises UsageError."""
+    match list(words):
+        case ["heal"] | ["partition" | "cut" | "drop" | "delay", *_]:
+            return parse_net_change(words)
+        case ["pause" | "resume" as verb, node]:
+            return Freeze(parse_node(node), paused=verb == "pause")
+        case ["skew", node, time]:
+            return Skew(parse_node(node), _parse_skew(time))
+        case ["disk", node, "fail" | "ok" as state]:
+            return SpoilDisk(parse_node(node), fails=state == "fail")
+        case ["disk", node, "slow", time]:
+            return SpoilDisk(parse_node(node), delay_ms=_parse_slowness(time))
+    raise UsageError(f"{' '.join(words)!r} is no fault", hint="see `ssi fault -h`")
 
 
 def _parse_skew(text: str) -> float:

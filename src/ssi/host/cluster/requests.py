@@ -7,8 +7,9 @@ A new `ssi` may meet an older supervisor: kinds and field names stay, and a new 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, ClassVar, Generic, TypeVar, get_args
+from typing import Annotated, ClassVar, Generic, TypeVar, get_args
 
+from ssi.common import wire
 from ssi.common.nodes import NodeNumber
 from ssi.common.tagged import Tagged
 from ssi.common.wire import Message
@@ -17,13 +18,14 @@ from ssi.host.cluster.answers import (
     ClusterStatus,
     ClusterStopped,
     Detached,
-    InjectedFaults,
     NetFaults,
     NodesBooted,
     NodesCrashed,
     PublishedPorts,
     TaskStacks,
 )
+from ssi.host.cluster.faults import Injected
+from ssi.host.net.faults import FaultChange, Faults
 
 A = TypeVar("A", bound=Answer)
 
@@ -41,7 +43,7 @@ class Answered(Request, Generic[A]):
     def load_answer(cls, message: Message) -> A:
         """Return the answer in `message`, or raise ProtocolError."""
         kind: type[A] = get_args(cls.__orig_bases__[0])[0]  # type: ignore[attr-defined]
-        return kind.load(message)
+        return wire.load(kind, message)
 
 
 class Start(Answered[NodesBooted], kind="start"):
@@ -90,15 +92,15 @@ class Facts(Answered[Answer], kind="facts"):
 class Net(Answered[NetFaults], kind="net"):
     """Return the network's faults, after replacing them with `faults`, if given."""
 
-    faults: dict[str, Any] | None = None
+    faults: Faults | None = None
 
 
-class Fault(Answered[InjectedFaults], kind="fault"):
-    """Carry out commands of `ssi fault` as one change; return the faults."""
+class Fault(Answered[Injected], kind="change-faults"):
+    """Make changes to the faults of `ssi fault` at once; return the faults."""
 
-    commands: Sequence[Sequence[str]]
+    changes: Sequence[FaultChange]
     block: str | None = None
-    """A name for these commands, which replace the earlier commands of that name."""
+    """A name for these changes, which replace the earlier changes of that name."""
 
 
 class Pause(Answered[Answer], kind="pause"):

@@ -37,7 +37,6 @@ from ssi.host.far.messages import (
     converse,
     relay,
 )
-from ssi.host.net.faults import Faults
 from ssi.host.net.switch import Network, PortKind, Switch
 from ssi.host.probes import try_command
 from ssi.host.uml.cmdline import NodeSpec
@@ -104,7 +103,7 @@ class Agent:
                 getattr(node, message.channel).write(message.data)
 
     async def _set_faults(self, request: SetFaults) -> None:
-        await self._switch.apply(Faults.from_json(request.faults), Network(request.network))
+        await self._switch.apply(request.faults, Network(request.network))
 
     async def _set_paused(self, request: SetPaused) -> None:
         if request.paused:

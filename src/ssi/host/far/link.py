@@ -143,7 +143,7 @@ class FarHost:
 
     async def _set_faults(self, faults: Faults, network: Network) -> None:
         with contextlib.suppress(SsiError):  # the host is lost with its switch
-            await self._ask(SetFaults(faults.to_json(), network))
+            await self._ask(SetFaults(faults, network))
 
     async def set_paused(self, *, paused: bool, guarded: bool) -> None:
         """Stop or continue the host's kernels, if it has any."""

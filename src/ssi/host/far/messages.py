@@ -12,6 +12,7 @@ from ssi.common.line import Line
 from ssi.common.nodes import NodeNumber
 from ssi.common.tagged import Tagged
 from ssi.common.wire import Message
+from ssi.host.net.faults import Faults
 from ssi.host.uml.activity import Activity
 
 GREETING = b"ssi: the agent listens\n"
@@ -53,7 +54,7 @@ class Open(Tagged, kind="open"):
 class SetFaults(Tagged, kind="faults"):
     """Replace the switch's faults."""
 
-    faults: dict[str, Any]
+    faults: Faults
     network: int
 
 

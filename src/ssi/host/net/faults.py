@@ -12,12 +12,15 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.hostmessages import NodeOrZero
 from ssi.common.nodes import NodeNumber, fold_nodes, parse_node, parse_nodes
+from ssi.common.tagged import Tagged
 from ssi.host.durations import parse_duration_us
 
 LONGEST_DELAY_US = 60_000_000
 PPM = 1_000_000
 
-Pair = tuple[int, int]
+Ppm = Annotated[int, range(PPM + 1)]
+DelayUs = Annotated[int, range(LONGEST_DELAY_US + 1)]
+Pair = tuple[NodeOrZero, NodeOrZero]
 ALL: Pair = (0, 0)
 """The pair that stands for every pair without an entry of its own."""
 
@@ -25,9 +28,62 @@ ALL: Pair = (0, 0)
 class LinkFault(wire.Record):
     """The loss and delay of frames from one node to another."""
 
-    drop_ppm: Annotated[int, range(PPM + 1)] = 0
-    delay_us: Annotated[int, range(LONGEST_DELAY_US + 1)] = 0
-    jitter_us: Annotated[int, range(LONGEST_DELAY_US + 1)] = 0
+    drop_ppm: Ppm = 0
+    delay_us: DelayUs = 0
+    jitter_us: DelayUs = 0
+
+
+class FaultChange(Tagged):
+    """The base of changes to a set of faults. Each kind is a direct subclass."""
+
+    @staticmethod
+    def load(message: wire.Message) -> FaultChange:
+        """Return the change in `message`, or raise SsiError."""
+        kinds = {kind.KIND: kind for kind in FaultChange.__subclasses__()}
+        return wire.load(kinds[wire.get_word(message, Tagged.TAG, kinds)], message)
+
+
+class Heal(FaultChange, kind="heal"):
+    """End all faults."""
+
+
+class Partition(FaultChange, kind="partition"):
+    """Let frames pass only inside a group."""
+
+    groups: tuple[frozenset[NodeNumber], ...]
+
+    def __post_init__(self) -> None:
+        check_groups(self.groups)
+
+
+class CutLink(FaultChange, kind="cut"):
+    """Lose all frames from the first node to the second, but none back."""
+
+    pair: tuple[NodeNumber, NodeNumber]
+
+    def __post_init__(self) -> None:
+        _check_pair(self.pair)
+
+
+class DropFrames(FaultChange, kind="drop"):
+    """Lose some frames, both ways."""
+
+    pair: Pair
+    drop_ppm: Ppm
+
+    def __post_init__(self) -> None:
+        _check_pair(self.pair)
+
+
+class DelayFrames(FaultChange, kind="delay"):
+    """Delay each frame, both ways."""
+
+    pair: Pair
+    delay_us: DelayUs
+    jitter_us: DelayUs
+
+    def __post_init__(self) -> None:
+        _check_pair(self.pair)
 
 
 class Faults(wire.Value):
@@ -43,6 +99,21 @@ class Faults(wire.Value):
         """Return the fault for frames from the first to the second node of `pair`."""
         return self.links.get(pair) or self.links.get(ALL) or LinkFault()
 
+    def after(self, change: FaultChange) -> Faults:
+        """Return the faults after a change of the network."""
+        match change:
+            case Heal():
+                return Faults()
+            case Partition(groups):
+                return Faults(groups, self.links)
+            case CutLink(pair):
+                return self.with_pairs([pair], drop_ppm=PPM)
+            case DropFrames(pair, drop_ppm):
+                return self.with_link(pair, drop_ppm=drop_ppm)
+            case DelayFrames(pair, delay_us, jitter_us):
+                return self.with_link(pair, delay_us=delay_us, jitter_us=jitter_us)
+        raise TypeError(change)
+
     def with_link(self, pair: Pair, **change: int) -> Self:
         """Return the faults with `change` on `pair` (both directions); ALL: on all pairs."""
         pairs = {*self.links, ALL} if pair == ALL else {pair, pair[::-1]}
@@ -57,8 +128,8 @@ class Faults(wire.Value):
         links = {p: f for p, f in merged.items() if f != (LinkFault() if p == ALL else default)}
         return dataclasses.replace(self, links=links)
 
-    def to_json(self) -> dict[str, Any]:
-        """Return the faults in the format of `from_json`."""
+    def dump(self) -> dict[str, Any]:
+        """Return the faults in the format of `load`."""
         return {
             "groups": [sorted(group) for group in self.groups],
             "links": [
@@ -68,7 +139,7 @@ class Faults(wire.Value):
         }
 
     @classmethod
-    def from_json(cls, body: object) -> Self:
+    def load(cls, body: object) -> Self:
         """Parse faults from a socket or a file; anything unexpected is a ProtocolError."""
         table = _table(body, {"groups", "links"})
         groups = wire.get(table, "groups", Sequence[frozenset[NodeNumber]])
@@ -82,20 +153,19 @@ class Faults(wire.Value):
 # ---- parsing user input ----
 
 
-def parse_faults(arguments: Sequence[str], faults: Faults) -> Faults:
-    """Return `faults` after a command such as ``drop 1 2 10%`` or ``heal``; raises UsageError."""
+def parse_net_change(arguments: Sequence[str]) -> FaultChange:
+    """Parse a command such as ``drop 1 2 10%`` or ``heal``; raises UsageError."""
     match list(arguments):
         case ["partition", *groups] if groups:
-            return Faults(check_groups([*map(parse_nodes, groups)]), faults.links)
+            return Partition(tuple(map(parse_nodes, groups)))
         case ["cut", sender, receiver]:
-            return faults.with_pairs([parse_pair([sender, receiver])], drop_ppm=PPM)
+            return CutLink(parse_pair([sender, receiver]))
         case ["drop", *where, amount]:
-            return faults.with_link(parse_pair(where), drop_ppm=parse_drop(amount))
+            return DropFrames(parse_pair(where), parse_drop(amount))
         case ["delay", *where, time]:
-            pair, (delay_us, jitter_us) = parse_pair(where), parse_delay(time)
-            return faults.with_link(pair, delay_us=delay_us, jitter_us=jitter_us)
+            return DelayFrames(parse_pair(where), *parse_delay(time))
         case ["heal"]:
-            return Faults()
+            return Heal()
     raise UsageError(
         f"{' '.join(arguments)!r} is no fault of a network",
         hint="partition 1,2 3 · cut 1 2 · drop 1 2 10% · delay all 50ms±10ms · heal · show",
@@ -194,9 +264,13 @@ def _table(body: object, keys: set[str]) -> dict[str, Any]:
     return body
 
 
-def _link(body: object) -> tuple[Pair, LinkFault]:
-    table = _table(body, {"pair", "drop_ppm", "delay_us", "jitter_us"})
-    pair = wire.get(table, "pair", tuple[NodeOrZero, NodeOrZero])
+def _check_pair(pair: Pair) -> None:
     if pair != ALL and (pair[0] == pair[1] or 0 in pair):
         raise ProtocolError(f"faults: {list(pair)} is not a pair of nodes")
+
+
+def _link(body: object) -> tuple[Pair, LinkFault]:
+    table = _table(body, {"pair", "drop_ppm", "delay_us", "jitter_us"})
+    pair = wire.get(table, "pair", Pair)
+    _check_pair(pair)
     return pair, wire.load(LinkFault, table)

@@ -5,18 +5,22 @@ import functools
 
 import pytest
 
-from ssi.common.errors import UsageError
-from ssi.host.cluster.faults import Injected
+from ssi.common import wire
+from ssi.common.errors import SsiError, UsageError
+from ssi.host.cluster.faults import Injected, parse_fault
+from ssi.host.cluster.requests import Fault
 
 
 def render(text):
-    commands = map(str.split, text.split(";"))
-    return [*functools.reduce(Injected.after, commands, Injected()).render()]
+    sent = Fault([parse_fault(command.split()) for command in text.split(";")])
+    received = wire.load(Fault, wire.decode(wire.encode(sent)))
+    return [*functools.reduce(Injected.after, received.changes, Injected()).render()]
 
 
 @pytest.mark.parametrize(
     ("text", "lines"),
     [
+        ("drop all 5; delay all 9", ["test network: all: drop 5%, delay 9ms"]),
         ("cut 2 1", ["test network: 2→1: drop 100%"]),
         ("skew node2 -2m; pause 2", ["node2: paused", "node2: clock -120s"]),
         ("disk 1 fail; disk 1 slow 1.5s", ["node1: disk slow 1500ms"]),
@@ -34,3 +38,22 @@ def test_commands_add_up(text, lines):
 def test_wrong_words_are_refused(text):
     with pytest.raises(UsageError):
         render(text)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        ["heal"],
+        {"is": "flood"},
+        {"is": "partition", "groups": [[1], [1, 2]]},
+        {"is": "cut", "pair": [0, 0]},
+        {"is": "cut", "pair": [1, 1]},
+        {"is": "drop", "pair": [0, 1], "drop_ppm": 1},
+        {"is": "delay", "pair": [2, 2], "delay_us": 1, "jitter_us": 0},
+        {"is": "skew", "node": 1, "skew_s": 1e12},
+        {"is": "disk", "node": 1, "delay_ms": 60_001},
+    ],
+)
+def test_wrong_changes_are_refused(change):
+    with pytest.raises(SsiError):
+        wire.load(Fault, {"changes": [change]})

@@ -14,7 +14,7 @@ from ssi.host.net.faults import (
     LinkFault,
     parse_delay,
     parse_drop,
-    parse_faults,
+    parse_net_change,
     render_faults,
 )
 
@@ -28,7 +28,7 @@ LINKS = st.builds(
 def faults_of(*lines: str) -> Faults:
     faults = Faults()
     for line in lines:
-        faults = parse_faults(line.split(), faults)
+        faults = faults.after(parse_net_change(line.split()))
     return faults
 
 
@@ -36,7 +36,7 @@ def faults_of(*lines: str) -> Faults:
 def test_json_round_trip(links: dict[tuple[int, int], LinkFault], nodes: set[int]) -> None:
     one = frozenset({min(nodes)})
     faults = Faults((one, frozenset(nodes) - one), links)
-    assert Faults.from_json(faults.to_json()) == faults
+    assert Faults.load(faults.dump()) == faults
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_json_round_trip(links: dict[tuple[int, int], LinkFault], nodes: set[int
 )
 def test_json_refuses(body: object) -> None:
     with pytest.raises(ProtocolError):
-        Faults.from_json(body)
+        Faults.load(body)
 
 
 @pytest.mark.parametrize(
@@ -126,7 +126,7 @@ def test_what_is_typed_is_what_is_shown(lines: list[str], shown: list[str]) -> N
 )
 def test_refuses(line: str) -> None:
     with pytest.raises(UsageError):
-        parse_faults(line.split(), Faults())
+        parse_net_change(line.split())
 
 
 def test_amounts() -> None:

@@ -14,9 +14,10 @@ from ssi.common.nodes import parse_node
 from ssi.common.wire import Message
 from ssi.host.cluster.client.asking import ask_async
 from ssi.host.cluster.client.running import running
+from ssi.host.cluster.faults import parse_fault
 from ssi.host.cluster.requests import A, Add, Answered, Facts, Fault, Net, Remove, Status
 from ssi.host.cluster.spec import ClusterPlace
-from ssi.host.net.faults import parse_faults
+from ssi.host.net.faults import parse_net_change
 from ssi.monitor.access import Access, ClusterEnded, HostFacts, OnOutput
 
 
@@ -65,11 +66,11 @@ class HostAccess(Access):
             case "rm":
                 await self._request(Remove([*map(parse_node, arguments)]))
             case "fault":
-                await self._request(Fault([arguments]))
+                await self._request(Fault([parse_fault(arguments)]))
             case "net":
                 async with self._changing_faults:
                     now = await self._request(Net())
-                    await self._request(Net(parse_faults(arguments, now.faults).to_json()))
+                    await self._request(Net(now.faults.after(parse_net_change(arguments))))
             case _:
                 raise ValueError(verb)
 

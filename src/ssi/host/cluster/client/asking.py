@@ -21,6 +21,7 @@ from ssi.common import wire
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.wire import Message
 from ssi.host.cluster.connection import open_control
+from ssi.host.cluster.remarks import PhaseReached, Remark
 from ssi.host.cluster.spec import ClusterPlace
 
 if TYPE_CHECKING:
@@ -62,15 +63,14 @@ def encode_request(request: Request, remarks: TextIO) -> bytes:
 def _interpret(request: Answered[A], message: Message, remarks: TextIO) -> A | None:
     """Return the answer if `message` is that; raise an error, and write a remark."""
     wire.raise_error(message)
-    match message:
-        case {"is": "done"}:
-            return request.load_answer(message)
-        case {"is": "notice", "text": text}:
-            # The terminal may be in raw mode for a console, and then adds no carriage return.
-            end = "\r\n" if remarks.isatty() else "\n"
-            remarks.write(f"ssi: {text}{end}")
-        case {"is": "phase", "phase": "ready", "node": node}:
-            remarks.write(f"node{node} is up\n")
+    if message.get("is") == "done":
+        return request.load_answer(message)
+    if remark := Remark.match(message):
+        # The terminal may be in raw mode for a console, and then adds no carriage return.
+        end = "\r\n" if remarks.isatty() else "\n"
+        remarks.write(f"ssi: {remark.text}{end}")
+    elif (reached := PhaseReached.match(message)) and reached.phase == "ready":
+        remarks.write(f"node{reached.node} is up\n")
     return None
 
 

@@ -11,7 +11,6 @@ import struct
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError
@@ -19,8 +18,19 @@ from ssi.common.line import Line
 from ssi.common.nodes import FEW
 from ssi.common.tagged import Dispatcher
 from ssi.common.wire import Message, Value
+from ssi.host.cluster.answers import (
+    Answer,
+    ClusterStatus,
+    ClusterStopped,
+    Detached,
+    NetFaults,
+    NodesBooted,
+    NodesCrashed,
+    PublishedPorts,
+)
 from ssi.host.cluster.disks.space import explain_full_disk
 from ssi.host.cluster.losses import Loss
+from ssi.host.cluster.remarks import PhaseReached, Remark
 from ssi.host.cluster.requests import (
     Add,
     AddOn,
@@ -50,8 +60,7 @@ from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.cluster.supervisor.testbed import TestBed
 from ssi.host.net.faults import Faults, render_faults
 from ssi.host.net.published import CLUSTER, Published, select_published
-
-Answer = dict[str, Any]
+from ssi.monitor.access import HostFacts
 
 BEGIN_S = 10.0
 """The supervisor ends unless the start request arrives within this time."""
@@ -142,7 +151,7 @@ class Control:
         finally:
             self._clients.pop(line, None)
         if answer is not None:  # else the request's handler has sent the result
-            await line.send({"is": "done", **answer})
+            await line.send(answer)
 
     def notify(self, text: str) -> None:
         """Send a notice to all clients that wait for an answer."""
@@ -163,7 +172,7 @@ class Control:
 
     # -- requests ------------------------------------------------------------------------------
 
-    async def _add(self, request: Add, line: Line) -> Answer:
+    async def _add(self, request: Add, line: Line) -> NodesBooted:
         self._supervisor.pausing.refuse()
         if request.ssh_agent:
             os.environ["SSH_AUTH_SOCK"] = request.ssh_agent
@@ -176,7 +185,9 @@ class Control:
                 )
         return await self._boot(request.nodes, hosts, line)
 
-    async def _boot(self, nodes: Sequence[int], hosts: Mapping[int, str], line: Line) -> Answer:
+    async def _boot(
+        self, nodes: Sequence[int], hosts: Mapping[int, str], line: Line
+    ) -> NodesBooted:
         """Start nodes while the client waits; kill these nodes if the client goes (Ctrl-C)."""
         supervisor = self._supervisor
         new = sorted(set(nodes) - supervisor.nodes.keys())
@@ -187,7 +198,7 @@ class Control:
                 passed[phase] += 1
                 if passed[phase] % FEW == 0 or passed[phase] == len(new):
                     _send_notice(line, f"{passed[phase]} of {len(new)} nodes {STEPS[phase]}")
-            line.post({"is": "phase", "node": node, "phase": phase})
+            line.post(PhaseReached(node, phase))
 
         wanted = {node: hosts.get(node) or supervisor.hosts.name_of(node) for node in new}
         preparing = asyncio.create_task(
@@ -211,26 +222,26 @@ class Control:
         finally:
             supervisor.lines.watchers.remove(report)
             leaving.cancel()
-        return {
-            "nodes": sorted(set(new).difference(failed or [])),
-            "failed": failed or [],
-            "cancelled": failed is None,
-            "notes": supervisor.hosts.notes,
-        }
+        return NodesBooted(
+            nodes=sorted(set(new).difference(failed or [])),
+            failed=failed or [],
+            cancelled=failed is None,
+            notes=supervisor.hosts.notes,
+        )
 
-    async def _start(self, request: Start, line: Line) -> Answer:
+    async def _start(self, request: Start, line: Line) -> NodesBooted:
         started = False
         self._deadline.cancel()
         try:
             await self._publishing.open(select_published(self._state.spec.publish, CLUSTER))
             answer = await self._boot(request.nodes, request.hosts or {}, line)
-            started = not answer["cancelled"]
+            started = not answer.cancelled
             return answer
         finally:
             if not started:
                 self._supervisor.finished.set()
 
-    async def _rm(self, request: Remove, _: Line) -> Answer:
+    async def _rm(self, request: Remove, _: Line) -> NodesCrashed:
         self._supervisor.pausing.refuse(unless=USER)
         for node in request.nodes:
             # A lost node is gone already; only its entry in the losses is removed.
@@ -241,38 +252,38 @@ class Control:
             self.notify(waits)
         if not self._supervisor.nodes and not request.stays:
             self._supervisor.finished.set()
-        return {"nodes": sorted(request.nodes), "ends": self._supervisor.finished.is_set()}
+        return NodesCrashed(sorted(request.nodes), ends=self._supervisor.finished.is_set())
 
-    async def _stop(self, request: Stop, _: Line) -> Answer:
+    async def _stop(self, request: Stop, _: Line) -> ClusterStopped:
         self._supervisor.pausing.refuse(unless=USER)
         await self._supervisor.pausing.release(USER)
         timeout_s = LEAVE_S if request.within_s is None else request.within_s
         killed = await self._supervisor.stop(timeout_s=timeout_s)
         self._supervisor.finished.set()
-        return {"killed": killed}
+        return ClusterStopped(killed)
 
     async def _disown(self, _: Disown, __: Line) -> Answer:
         self.owner.forget()
         for live in self._supervisor.nodes.values():
             live.streams.spare()
-        return {}
+        return Answer()
 
     async def _discard(self, _: Discard, __: Line) -> Answer:
         self.owner.abandon()
-        return {}
+        return Answer()
 
-    async def _status(self, _: Status, __: Line) -> Answer:
+    async def _status(self, _: Status, __: Line) -> ClusterStatus:
         nodes = sorted(self._supervisor.nodes.items())
         full_disk = explain_full_disk(self._supervisor.place.state)
-        return {
-            "id": self._supervisor.spec.id,
-            "started": self._started,
-            "owner": self.owner.pid,
-            "paused": self._supervisor.pausing.explain(),
-            "nodes": [status.render_row(self._state, live, full_disk) for _, live in nodes],
-            "published": status.list_published(self._state, self._publishing.ports),
-            "lost": [loss for _, loss in sorted(self._supervisor.losses.items())],
-        }
+        return ClusterStatus(
+            id=self._supervisor.spec.id,
+            started=self._started,
+            owner=self.owner.pid,
+            paused=self._supervisor.pausing.explain(),
+            nodes=[status.describe_node(self._state, live, full_disk) for _, live in nodes],
+            published=status.list_published(self._state, self._publishing.ports),
+            lost=[loss for _, loss in sorted(self._supervisor.losses.items())],
+        )
 
     async def _facts(self, _: Facts, line: Line) -> None:
         """Send a monitor the host's facts whenever they change, until the monitor goes."""
@@ -292,20 +303,20 @@ class Control:
             else:
                 await line.send(sent := facts)
 
-    def _list_facts(self) -> Message:
+    def _list_facts(self) -> HostFacts:
         nodes, faults = self._supervisor.nodes, self._state.faults
         injected = self._testbed.injected
         lost = {node: loss.why for node, loss in self._supervisor.losses.items()}
         troubles = {node: status.explain_trouble(self._state, live) for node, live in nodes.items()}
         of_interconnect = render_faults(faults) if faults != Faults() else []
-        return {
-            "phases": {node: live.member.stage.shown for node, live in nodes.items()},
-            "troubles": lost | {node: trouble for node, trouble in troubles.items() if trouble},
-            "faults": [*of_interconnect, *injected.render()],
-            "networks": {"interconnect": faults.to_json(), "test": injected.network.to_json()},
-            "paused": self._supervisor.pausing.explain(),
-            "hosts": self._supervisor.hosts.list_names(),
-        }
+        return HostFacts(
+            phases={node: live.member.stage.shown for node, live in nodes.items()},
+            troubles=lost | {node: trouble for node, trouble in troubles.items() if trouble},
+            faults=[*of_interconnect, *injected.render()],
+            networks={"interconnect": faults.dump(), "test": injected.network.dump()},
+            paused=self._supervisor.pausing.explain(),
+            hosts=self._supervisor.hosts.list_names(),
+        )
 
     async def _exec(self, request: Exec, line: Line) -> None:
         """Run a command. Behind the request both sides send packets."""
@@ -318,28 +329,27 @@ class Control:
                 send_packet_notice(line, f"the command waits: the cluster is {paused}")
             await live.streams.run(line)
 
-    async def _console(self, request: Attach, line: Line) -> Answer:
+    async def _console(self, request: Attach, line: Line) -> Detached:
         answer = await run_console(self._supervisor, request, line)
         loss = self._supervisor.losses.get(request.node)
-        if answer["lost"] and loss:
+        if answer.lost and loss:
             _send_notice(line, str(loss))
         return answer
 
-    async def _net(self, request: Net, _: Line) -> Answer:
-        if request.faults is not None:
-            faults = Faults.from_json(request.faults)
+    async def _net(self, request: Net, _: Line) -> NetFaults:
+        if (faults := request.faults) is not None:
             await self._supervisor.switch.apply(faults)
             self._supervisor.apply(on_faults, faults)
-        return {"faults": self._state.faults.to_json()}
+        return NetFaults(self._state.faults)
 
-    async def _publish(self, request: Publish, _: Line) -> Answer:
+    async def _publish(self, request: Publish, _: Line) -> PublishedPorts:
         ports = [Published.from_text(text) for text in request.ports]
         await (self._publishing.remove if request.remove else self._publishing.add)(ports)
-        return {"published": status.list_published(self._state, self._publishing.ports)}
+        return PublishedPorts(status.list_published(self._state, self._publishing.ports))
 
 
 def _send_notice(line: Line, text: str) -> None:
-    line.post({"is": "notice", "text": text})
+    line.post(Remark(text))
 
 
 def _check_peer(peer: socket.socket) -> None:

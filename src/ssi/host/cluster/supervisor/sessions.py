@@ -3,10 +3,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ssi.common.hostmessages import ConsoleSize
 from ssi.common.line import Line
+from ssi.host.cluster.answers import Detached
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.supervisor.decisions.member import Dead
 from ssi.host.cluster.supervisor.supervisor import Supervisor
@@ -14,7 +13,7 @@ from ssi.host.racing import race
 from ssi.host.uml.console import BEHIND
 
 
-async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> dict[str, Any]:
+async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> Detached:
     """Connect `client` with a node's console until the client leaves or the node dies."""
     node = supervisor.find(request.node)
     console = node.virtual.console
@@ -44,4 +43,4 @@ async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> 
     finally:
         console.watchers.discard(show)
     phase = node.member.phase
-    return {"lost": node.member.is_gone, "reboots": isinstance(phase, Dead) and phase.reboots}
+    return Detached(lost=node.member.is_gone, reboots=isinstance(phase, Dead) and phase.reboots)

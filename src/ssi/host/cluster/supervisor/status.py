@@ -6,28 +6,28 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ssi.common.nodes import MAX_NODE
-from ssi.common.wire import Message
+from ssi.host.cluster.answers import NodeStatus, PortStatus
 from ssi.host.cluster.supervisor.decisions.state import State
 from ssi.host.cluster.supervisor.livenode import LiveNode
 from ssi.host.far.placement import MAIN
 from ssi.host.net.published import Published, select_published
 
 
-def render_row(state: State, node: LiveNode, full_disk: str) -> Message:
+def describe_node(state: State, node: LiveNode, full_disk: str) -> NodeStatus:
     """Return a node's state for `ssi ls -v` and --json."""
     member, membership = node.member, node.membership
-    return {
-        "node": node.number,
-        "state": member.stage.shown,
-        "ring": list(member.ring),
-        "quorate": member.quorate,
-        "view": membership.view,
-        "members": list(membership.members),
-        "init_node": membership.init or None,
-        "trouble": explain_trouble(state, node) or full_disk,
-        "pid": node.virtual.process.group,
-        "host": node.host,
-    }
+    return NodeStatus(
+        node=node.number,
+        state=member.stage.shown,
+        ring=list(member.ring),
+        quorate=member.quorate,
+        view=membership.view,
+        members=list(membership.members),
+        init_node=membership.init or None,
+        trouble=explain_trouble(state, node) or full_disk,
+        pid=node.virtual.process.group,
+        host=node.host,
+    )
 
 
 def explain_trouble(state: State, node: LiveNode) -> str:
@@ -47,11 +47,9 @@ def explain_unserved(state: State) -> str:
     return f"the root waits for a node on the main host: `{command}`"
 
 
-def list_published(state: State, of_cluster: Sequence[Published]) -> list[Message]:
+def list_published(state: State, of_cluster: Sequence[Published]) -> list[PortStatus]:
     """Return this host's published ports and their targets, for `ssi ls -v` and --json."""
     targets: list[tuple[int | None, Published]] = [(None, port) for port in of_cluster]
     for node in sorted(state.members):
         targets += [(node, port) for port in select_published(state.spec.publish, node)]
-    return [
-        {"port": str(port), "node": node, "inner_port": port.inner_port} for node, port in targets
-    ]
+    return [PortStatus(str(port), node, port.inner_port) for node, port in targets]

@@ -7,19 +7,20 @@ import asyncio
 import functools
 import itertools
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 
+from ssi.common import wire
 from ssi.common.errors import Busy, NodeLost, SsiError, TimedOut
 from ssi.common.hostmessages import Inject, ListTasks, NodeFaults, Reply
 from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher, Tagged
-from ssi.common.wire import Message
-from ssi.host.cluster.faults import Injected, find_node
+from ssi.host.cluster.answers import Answer, TaskStacks
+from ssi.host.cluster.faults import Injected, find_target
 from ssi.host.cluster.requests import Fault, Pause, Steer, Tasks
 from ssi.host.cluster.supervisor.livenode import LiveNode
 from ssi.host.cluster.supervisor.pausing import DEBUGGER, SNAPSHOT, USER
 from ssi.host.cluster.supervisor.supervisor import Supervisor
-from ssi.host.net.faults import Faults
+from ssi.host.net.faults import FaultChange, Faults, Heal
 from ssi.host.net.switch import Network
 
 logger = logging.getLogger(__name__)
@@ -33,13 +34,13 @@ class TestBed:
     """Serves its share of the control socket's requests."""
 
     def __init__(
-        self, supervisor: Supervisor, requests: Dispatcher[[Line], Awaitable[Message | None]]
+        self, supervisor: Supervisor, requests: Dispatcher[[Line], Awaitable[Answer | None]]
     ) -> None:
         self._supervisor = supervisor
         self._pausing = supervisor.pausing
         self._network = Faults()
-        self._given: list[tuple[str | None, Sequence[str], LiveNode | None]] = []
-        """The commands since the last healing, each with its block and the boot that it is for."""
+        self._given: list[tuple[str | None, FaultChange, LiveNode | None]] = []
+        """The changes since the last healing, each with its block and the boot that it is for."""
         self._injecting = asyncio.Lock()
         self._serials = itertools.count(1)
         self._replies: dict[tuple[int, int], Reply | None] = {}
@@ -83,10 +84,12 @@ class TestBed:
             hint=f"if its event loop stands still, `ssi logs {node}` shows where",
         )
 
-    async def _tasks(self, request: Tasks, _: Line) -> Message:
-        return {"text": await self._order(self._supervisor.find(request.node), ListTasks, TASKS_S)}
+    async def _tasks(self, request: Tasks, _: Line) -> TaskStacks:
+        return TaskStacks(
+            await self._order(self._supervisor.find(request.node), ListTasks, TASKS_S)
+        )
 
-    async def _fault(self, request: Fault, _: Line) -> Message:
+    async def _fault(self, request: Fault, _: Line) -> Injected:
         async with self._injecting:
             old = self.injected
             try:
@@ -96,23 +99,21 @@ class TestBed:
                 if now != old:
                     logger.info("faults: %s", "; ".join(now.render()) or "none")
                     self._supervisor.changes.notify()
-        return {"network": now.network.to_json(), "nodes": now.nodes, "faults": [*now.render()]}
+        return now
 
     async def _obey(self, request: Fault) -> None:
         living, old = self._supervisor.nodes, self.injected
         given = [
-            (block, words, live)
-            for block, words, live in self._given
-            if (not block or block != request.block) and living.get(find_node(words)) is live
+            (block, change, live)
+            for block, change, live in self._given
+            if (not block or block != request.block) and living.get(find_target(change)) is live
         ]
-        earlier = [["heal"], *(words for _, words, _ in given)] if request.block else []
-        await self._inject(
-            old, functools.reduce(Injected.after, [*earlier, *request.commands], old)
-        )
-        for words in request.commands:
-            if list(words) == ["heal"] and not request.block:
+        earlier = [Heal(), *(change for _, change, _ in given)] if request.block else []
+        await self._inject(old, functools.reduce(Injected.after, [*earlier, *request.changes], old))
+        for change in request.changes:
+            if isinstance(change, Heal) and not request.block:
                 given.clear()
-            given.append((request.block, words, living.get(find_node(words))))
+            given.append((request.block, change, living.get(find_target(change))))
         self._given = given
 
     async def _inject(self, old: Injected, new: Injected) -> None:
@@ -145,7 +146,7 @@ class TestBed:
         if state.starts or not all(member.is_ready for member in state.members.values()):
             raise Busy("a node boots or leaves", hint="try again in a moment")
 
-    async def _pause(self, request: Pause, _: Line) -> Message:
+    async def _pause(self, request: Pause, _: Line) -> Answer:
         if request.paused:
             self._check_calm()
             await self._pausing.hold(USER)
@@ -153,7 +154,7 @@ class TestBed:
             await self._pausing.release(USER)
             self._pausing.refuse()
         logger.info("the cluster %s", "is paused" if request.paused else "goes on")
-        return {}
+        return Answer()
 
     async def _steer(self, request: Steer, line: Line) -> None:
         self._check_calm()
@@ -161,13 +162,13 @@ class TestBed:
             self._pausing.refuse()
         holder = self._steerer = DEBUGGER if request.debugged else SNAPSHOT
         try:
-            await line.send({"is": "done"})
+            await line.send(Answer())
             async for message in line.messages():
-                if message.get("paused"):
+                if wire.load(Pause, message).paused:
                     await self._pausing.hold(holder, request.debugged or 0)
                 else:
                     await self._pausing.release(holder)
-                await line.send({"is": "done"})
+                await line.send(Answer())
         finally:
             self._steerer = ""
             await self._pausing.release(holder)
