@@ -16,6 +16,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -24,11 +25,12 @@ from typing import NamedTuple
 
 from bench.rows import count_rounds, is_for_table, report, say
 from bench.setting import NO_WINDOWS, find_images, place_of, running
-from ssi.common import wire
 from ssi.host.build.cpio import make_file, write_archive
 from ssi.host.cluster.client.asking import connect
+from ssi.host.cluster.client.attach import ConsoleSession
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.disk import copy_disk, make_blank
+from ssi.host.racing import race
 from ssi.host.uml.activity import read_activity
 from ssi.host.uml.cmdline import DELAY_LOOP, KernelSpec, kernel_argv
 from ssi.host.uml.process import group_members
@@ -53,18 +55,17 @@ class Start(NamedTuple):
 
 
 async def _wait_prompt(place: ClusterPlace, node: int) -> None:
+    said, prompted = bytearray(), asyncio.Event()
+
+    async def note(data: bytes) -> None:
+        said.extend(data)
+        if PROMPT in said:
+            prompted.set()
+
     async with connect(place) as line:
-        await line.send({"do": "console", "node": node, "past": True})
-        said = b""
-        async for message in line.messages():
-            wire.raise_error(message)
-            if message.get("is") == "console":
-                data = wire.get_bytes(message, "data")
-                said += data
-                line.post({"is": "seen", "bytes": len(data)})
-            if PROMPT in said:
-                return
-    raise SystemExit(f"node{node} has ended before it had a login prompt")
+        await race(ConsoleSession(line, node, sys.stderr).follow(note), prompted.wait())
+    if not prompted.is_set():
+        raise SystemExit(f"node{node} has ended before it had a login prompt")
 
 
 async def _wait_prompts(place: ClusterPlace, count: int) -> None:
