@@ -39,6 +39,45 @@ def test_waits(ssi_cluster):
     open("waits", "w").close()
     ssi_cluster.node(1).run("sleep", 999)
 """
+UNTOUCHED = """
+import asyncio, concurrent.futures, ctypes, os, pathlib, re
+import pytest
+from ssi.testing import Cluster, SsiError
+
+PR_GET_CHILD_SUBREAPER = 37
+
+def describe_process():
+    with pytest.raises(ChildProcessError):
+        os.waitpid(-1, os.WNOHANG)
+    ctypes.CDLL(None).prctl(PR_GET_CHILD_SUBREAPER, ctypes.byref(reaps := ctypes.c_int()))
+    own = pathlib.Path("/proc/thread-self")
+    signals = re.findall("Sig(?:Blk|Ign|Cgt).*", (own / "status").read_text())
+    return reaps.value, signals, (own / "limits").read_text()
+
+async def use(monkeypatch, directory):
+    before = describe_process()
+    with Cluster(1, data=0) as cluster:
+        for name in "HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME":
+            monkeypatch.setenv(name, str(directory))
+        node = cluster.node(1)
+        node.run("tee", "note", input="before")
+        cluster.snapshot("one")
+        node.run("rm", "note")
+        cluster.restore("one")
+        assert node.is_up
+        assert describe_process() == before
+        cluster.command("rm", "1")
+        node.copy_out("note", directory)
+        with pytest.raises(SsiError, match="none.*No such file"):
+            node.copy_out("none", directory)
+    assert describe_process() == before
+
+def test_in_a_thread_below_a_loop(monkeypatch, tmp_path, capfd):
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        pool.submit(asyncio.run, use(monkeypatch, tmp_path)).result()
+    assert [path.read_text() for path in tmp_path.iterdir()] == ["before"]
+    assert capfd.readouterr() == ("", "")
+"""
 
 
 @pytest.fixture(scope="module")
@@ -87,6 +126,11 @@ def test_the_first_example_of_the_guide(stranger):
     assert "= 1 passed" in said, said
 
 
+def test_the_library_leaves_the_tests_process_as_it_was(stranger):
+    said = run_pytest(stranger, UNTOUCHED, "-Werror", "--basetemp=temporary")
+    assert "= 1 passed" in said, said
+
+
 def test_failures_under_xdist_report_faults_jobs_and_logs(stranger):
     said = run_pytest(stranger, FAILING, "-n2")
     for part in r"\dZ skew 1 \+5", r"\dZ end of skew", r"\(runs\)\s+42042", r"\nnode1\n.*Z node1 ":
@@ -103,7 +147,13 @@ def test_a_kept_cluster_outlives_pytest_with_its_jobs(stranger):
 
 @pytest.mark.parametrize(
     ("number", "sign"),
-    [(signal.SIGINT, "state/ssi/*/run"), (signal.SIGINT, "waits"), (signal.SIGKILL, "waits")],
+    [
+        (signal.SIGINT, "state/ssi/*/run"),
+        (signal.SIGINT, "waits"),
+        (signal.SIGKILL, "state/ssi/*/root.img*"),
+        (signal.SIGKILL, "state/ssi/*/run"),
+        (signal.SIGKILL, "waits"),
+    ],
 )
 def test_an_interrupted_pytest_leaves_nothing(stranger, number, sign):
     home = stranger.person.home

@@ -29,7 +29,6 @@ MAY_IMPORT = {
     "testing": {"testing", "host", "common"},
     "cli": {
         "cli",
-        "testing",
         "provision",
         "api",
         "manual",

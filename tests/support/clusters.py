@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import io
 import json
 import os
 import subprocess
@@ -16,7 +17,7 @@ from ssi import testing
 from ssi.host.build.options import BuildOptions
 from ssi.host.build.userland import userland_artifact
 from ssi.host.disk import copy_disk
-from ssi.host.paths import cache_dir
+from ssi.host.paths import cache_dir, using_directories
 from ssi.testing import Job, NodeLost, wait_until
 from support.person import Person
 from support.tracebacks import Tracebacks
@@ -144,6 +145,21 @@ class Cluster(testing.Cluster):
     @property
     def logs(self) -> Path:
         return self.directory / "log"
+
+    @contextlib.contextmanager
+    def _calling(self, verb: str) -> Iterator[io.StringIO]:
+        directories = {**self._directories, "XDG_STATE_HOME": str(self.ssi.person.state)}
+        with super()._calling(verb) as remarks, using_directories(directories):
+            yield remarks
+
+    def _start(self) -> tuple[int, list[int]]:
+        """The processes must belong to the person."""
+        always = "--new", "--console=none", f"--owner={os.getpid()}", "--data=0"
+        started = self.ssi.json("start", str(self.count), *always, *self._words)
+        return started["id"], started["nodes"]
+
+    def restore(self, name: str) -> None:
+        self.ssi("snapshot", "restore", name, "--force", "-c", str(self.number))
 
     def command(self, *words: str) -> str:
         return self.ssi(*words)

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import argparse
 
-from ssi.cli import windows
 from ssi.cli.output import add_json, print_json
 from ssi.cli.request import split_cluster
+from ssi.host.cluster.client import windows
 from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.spec import choose_running
 from ssi.host.far.placement import parse_host

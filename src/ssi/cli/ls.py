@@ -7,12 +7,12 @@ import argparse
 import time
 
 from ssi.cli.output import add_json, print_json, print_line
-from ssi.cli.settings import render_settings
 from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.answers import ClusterStatus, PortStatus
 from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.client.settings import render_settings
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 from ssi.host.far.placement import MAIN

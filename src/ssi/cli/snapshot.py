@@ -10,6 +10,7 @@ rm NAME        delete a snapshot
 from __future__ import annotations
 
 import argparse
+import functools
 import time
 
 from ssi.cli import start
@@ -17,12 +18,8 @@ from ssi.cli.output import add_json, confirm, print_json, print_line
 from ssi.cli.request import cluster_option
 from ssi.cli.table import print_table
 from ssi.common.errors import UsageError
-from ssi.host.cluster.answers import ClusterStatus
 from ssi.host.cluster.client import snapshots
-from ssi.host.cluster.client.adding import add_nodes
-from ssi.host.cluster.client.asking import ask
-from ssi.host.cluster.liveness import listens
-from ssi.host.cluster.requests import Publish, Status
+from ssi.host.cluster.client.restarting import restart_cluster
 from ssi.host.cluster.spec import ClusterPlace, choose_kept
 
 
@@ -56,42 +53,13 @@ def _save(args: argparse.Namespace, place: ClusterPlace) -> int:
 def _restore(args: argparse.Namespace, place: ClusterPlace) -> int:
     snapshots.find(place, args.name)
     confirm(f"Discard the present files of cluster {place.id}?", force=args.force)
-    status = ask(place, Status()) if listens(place) else None
-    snapshots.restore(place, args.name)
+    status = snapshots.restore(place, args.name)
     if not (status and args.json):
         _report(args, place, "restored")
     if not status:
         return 0
-    start.add_arguments(parser := argparse.ArgumentParser())
-    words = ["--again", "--no-file", f"--cluster={place.id}", f"--owner={status.owner}"]
-    words.append("--console=none")
-    if args.json:
-        words.append("--json")
-    failed = start.run(parser.parse_args(words))
-    return failed or _repeat_additions(place, status)
-
-
-def _repeat_additions(place: ClusterPlace, before: ClusterStatus) -> int:
-    """Publish the ports, and boot the nodes, that the cluster had got since its start."""
-    now, failed = ask(place, Status()), False
-    for remove, has, lacks in (True, now, before), (False, before, now):
-        if ports := _list_ports(has) - _list_ports(lacks):
-            ask(place, Publish(sorted(ports), remove))
-    added = {row.node: row.host for row in before.nodes if row.node not in now.running}
-    for host in sorted({*added.values()}):
-        nodes = [node for node in added if added[node] == host]
-        failed |= bool(add_nodes(place, nodes, host).failed)
-    return int(failed)
-
-
-def _list_ports(status: ClusterStatus) -> set[str]:
-    """Return the cluster's published ports, as `ssi publish` takes them."""
-    ports = set()
-    for row in status.published:
-        if not row.node:
-            outer, slash, protocol = row.port.partition("/")
-            ports.add(f"{outer}:{row.inner_port}{slash}{protocol}")
-    return ports
+    on_started = functools.partial(start.print_started, as_json=args.json)
+    return 0 if restart_cluster(place, status, start.USER, on_started) else 1
 
 
 def _remove(args: argparse.Namespace, place: ClusterPlace) -> int:

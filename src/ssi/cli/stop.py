@@ -22,13 +22,12 @@ from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.processes import list_ready
 from ssi.host.cluster.client.remote import Manner, run_command
-from ssi.host.cluster.client.stopping import stop_cluster
+from ssi.host.cluster.client.stopping import CLUSTER_S, stop_cluster
 from ssi.host.cluster.requests import Remove, Status
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.far.placement import MAIN
 from ssi.host.syscalls import memfd_create
 
-CLUSTER_S = 20
 PER_NODE_S = 4
 """Nodes leave one after another, and each departure is a recovery of the locks on all others."""
 

@@ -3,9 +3,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import zlib
+from collections.abc import Iterator, Mapping
+from contextvars import ContextVar
 from pathlib import Path
 
 from ssi.common.errors import SsiError
@@ -27,8 +30,26 @@ CHARTER = Path("/etc/ssi/charter.json")
 """Exists on the root of a cluster of real machines."""
 
 
+_pinned: ContextVar[Mapping[str, str]] = ContextVar("pinned")
+
+
+def name_directories() -> dict[str, str]:
+    """Return the variables that lead to the present cache and state directories."""
+    return {"XDG_CACHE_HOME": str(cache_dir().parent), "XDG_STATE_HOME": str(state_dir().parent)}
+
+
+@contextlib.contextmanager
+def using_directories(variables: Mapping[str, str]) -> Iterator[None]:
+    """Give this thread the directories of an earlier `name_directories` during the block."""
+    token = _pinned.set(variables)
+    try:
+        yield
+    finally:
+        _pinned.reset(token)
+
+
 def _xdg(variable: str, default: str) -> Path:
-    value = os.environ.get(variable, "")
+    value = _pinned.get(os.environ).get(variable, "")
     # The XDG specification: a relative path in these variables is to be ignored.
     return Path(value) if value.startswith("/") else Path.home() / default
 

@@ -2,8 +2,8 @@
 """Clusters for your tests: real kernels, and faults for your software (docs/guide/testing.md)."""
 
 from ssi.common.errors import NodeLost, SsiError
+from ssi.host.cluster.client.job import CommandFailed, Job
 from ssi.testing.cluster import Cluster
-from ssi.testing.job import CommandFailed, Job
 from ssi.testing.node import Node
 from ssi.testing.waiting import wait_until
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import io
-import json
 import os
 import signal
 import subprocess
@@ -16,27 +15,28 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
-from ssi.common.errors import NodeLost, SsiError, UsageError
+from ssi.common.errors import NodeLost, UsageError
 from ssi.common.logline import now_us, render_time
 from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.adding import add_nodes
-from ssi.host.cluster.client.asking import Conversation
+from ssi.host.cluster.client.asking import Conversation, reach_running
+from ssi.host.cluster.client.job import Job, render_tail
 from ssi.host.cluster.faults import parse_fault
-from ssi.host.cluster.requests import A, Answered, Discard, Disown, Fault, Remove, Status
+from ssi.host.cluster.requests import A, Answered, Disown, Fault, Remove, Status
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
-from ssi.host.disk import try_lock
-from ssi.host.paths import TOP, cache_dir, state_dir
-from ssi.host.scripts import read_script_beside
-from ssi.testing.errors import check_status, failing_as, reach_running
-from ssi.testing.job import Job, render_tail
+from ssi.host.paths import TOP, name_directories, using_directories
+from ssi.testing.errors import check_status, failing_as
 from ssi.testing.node import Node
-from ssi.testing.waiting import wait_until
 
 DATA = "1G"
 
 
 def _number(node: Node | int) -> int:
     return node if isinstance(node, int) else node.number
+
+
+def _spell_amount(amount: int | str | None) -> str | None:
+    return None if amount is None else str(amount)
 
 
 def _name_pair(nodes: Sequence[Node]) -> list[str]:
@@ -67,16 +67,23 @@ class Cluster:
 
         Sizes are in MiB or have a unit. `data` is 1G by default; `options` has further words.
         """
-        from ssi.host.project import NAME, read_project  # noqa: PLC0415 - each pytest loads this file
+        # Each pytest loads this file.
+        from ssi.host.cluster.client.options import StartOptions  # noqa: PLC0415
+        from ssi.host.project import NAME, read_project  # noqa: PLC0415
 
         project = Path(file or NAME)
         if data is None and not (project.exists() and "data" in read_project(project).options):
             data = DATA
-        given = [("memory", memory), ("data", data), ("file", file)]
-        given += [*(("volume", one) for one in volumes), *(("publish", one) for one in ports)]
-        self._words = [] if nodes is None else [str(nodes)]
-        self._words += [f"--{name}={value}" for name, value in given if value is not None]
-        self._words += options
+        self._options = StartOptions(
+            nodes=_spell_amount(nodes),
+            memory=_spell_amount(memory),
+            data=_spell_amount(data),
+            file=None if file is None else Path(file),
+            volume=[*map(str, volumes)],
+            publish=[*map(str, ports)],
+            new=True,
+        )
+        self._words = [*map(os.fspath, options)]
         self._waits = wait
         self.number = 0
         """The cluster's number, for `ssi … -c NUMBER`."""
@@ -85,11 +92,15 @@ class Cluster:
         self.jobs: list[Job] = []
         self._events: list[str] = []
         self._is_kept = False
-        self._note_directories()
+        self._directories = name_directories()
+        """Those of the start: a test may change HOME while the cluster runs."""
 
-    def _note_directories(self) -> None:
-        """A test may change HOME while the cluster runs."""
-        self._state, self._cache = state_dir(), cache_dir()
+    @contextlib.contextmanager
+    def _calling(self, verb: str) -> Iterator[io.StringIO]:
+        """Let the client do the work of ``ssi VERB`` in the block; yields a stream for remarks."""
+        __tracebackhide__ = True
+        with using_directories(self._directories), failing_as(verb) as remarks:
+            yield remarks
 
     # -- the cluster's life ----------------------------------------------------------------------
 
@@ -97,12 +108,9 @@ class Cluster:
         __tracebackhide__ = True
         if self.number:
             raise RuntimeError("a Cluster starts only once")
-        self._note_directories()
-        # A start may build, and may adopt all orphans of its process: that must not be the test's.
-        always = "--new", "--console=none", "--json", f"--owner={os.getpid()}"
-        started = json.loads(self.command("start", *always, *self._words))
-        self.number = started["id"]
-        self.nodes = [self.node(number) for number in started["nodes"]]
+        self._directories = name_directories()
+        self.number, numbers = self._start()
+        self.nodes = [self.node(number) for number in numbers]
         self.running.append(self)
         with contextlib.ExitStack() as undo:
             undo.push(self)
@@ -123,18 +131,23 @@ class Cluster:
             for job in self.jobs:
                 job.hang_up()
 
-    def _discard(self) -> None:
-        with contextlib.suppress(FileNotFoundError), (self.directory / "lock").open() as lock:
-            with contextlib.suppress(NodeLost):
-                self._ask(Discard())
-            wait_until(lambda: try_lock(lock), f"cluster {self.number} ends")
-            # Another cluster may have got the number already. A stopped one still has this lock.
-            if os.fstat(lock.fileno()).st_nlink:
-                lock.close()
-                from ssi.host.cluster.client import leftovers  # noqa: PLC0415 - as above
+    def _start(self) -> tuple[int, list[int]]:
+        """Return the new cluster's number and its nodes."""
+        __tracebackhide__ = True
+        from ssi.host.cluster.client import audience, starting, windows  # noqa: PLC0415 - as above
 
-                with failing_as("clean"):
-                    list(leftovers.forget_stopped(self._place))
+        with self._calling("start") as remarks:
+            options = dataclasses.replace(self._options, owner=os.getpid()).with_words(self._words)
+            started = starting.start_cluster(options, audience.Audience(remarks))
+        check_status("start", 0 if started.is_whole else 1, remarks.getvalue())
+        windows.open_windows(started.place.id, started.nodes, options.console, remarks)
+        return started.place.id, started.nodes
+
+    def _discard(self) -> None:
+        from ssi.host.cluster.client import leftovers  # noqa: PLC0415 - as above
+
+        with self._calling("clean"):
+            leftovers.discard_cluster(self._place)
 
     def keep(self) -> None:
         """Let the cluster and its jobs run on after the block and after this process."""
@@ -145,11 +158,12 @@ class Cluster:
     @property
     def directory(self) -> Path:
         """The host's directory with the cluster's disks and logs."""
-        return self._state / str(self.number)
+        with using_directories(self._directories):
+            return self._place.state
 
     @property
     def _place(self) -> ClusterPlace:
-        return ClusterPlace(self.number, self.directory.parent)
+        return ClusterPlace(self.number)
 
     @property
     def control(self) -> Path:
@@ -165,8 +179,7 @@ class Cluster:
         program = [str(script)] if script.exists() else [sys.executable, "-P", "-m", "ssi"]
         environment = {
             **os.environ,
-            "XDG_STATE_HOME": str(self._state.parent),
-            "XDG_CACHE_HOME": str(self._cache.parent),
+            **self._directories,
             # The Debian package has its libraries beside TOP.
             "PYTHONPATH": f"{TOP / 'src'}{os.pathsep}{TOP.parent}",
         }
@@ -212,7 +225,7 @@ class Cluster:
     def boot(self, *nodes: Node | int) -> None:
         """Boot these nodes at once; return when they are up."""
         numbers = [*map(_number, nodes)]
-        with failing_as("add") as remarks:
+        with self._calling("add") as remarks:
             if not (wanted := sorted({parse_node(str(number)) for number in numbers})):
                 raise UsageError("no node is named", hint="say for example `4 5` or `4-6`")
             booted = add_nodes(require_running(self._place), wanted, remarks=remarks)
@@ -227,23 +240,16 @@ class Cluster:
 
     def install(self, *packages: str, node: Node | None = None) -> None:
         """Install Debian's packages for all nodes. The packages of ssi.toml are cached instead."""
-        from ssi.host.proxies import PROLOGUE, read_proxies  # noqa: PLC0415 - as above
+        from ssi.host.cluster.client import installing  # noqa: PLC0415 - as above
 
-        proxies = read_proxies()
-        script = PROLOGUE + read_script_beside(__file__, "install.sh")
-        argv = "sh", "-ec", script, "install", *packages
-        node = node or self.node(min(self.status()))
-        environment = {**proxies.environment, "SSI_PROC": ""}
-        done = node.run(*argv, env=environment, timeout=None, check=False)
-        if done.returncode:
-            tail = render_tail(done.stdout, done.stderr + proxies.note)
-            raise SsiError(f"{', '.join(packages)} cannot be installed:{tail}")
+        number = node.number if node else min(self.status())
+        installing.install_packages(self.control, number, packages)
 
     def snapshot(self, name: str) -> None:
         """Save the root and the data disks."""
         from ssi.host.cluster.client import snapshots  # noqa: PLC0415 - as above
 
-        with failing_as("snapshot") as remarks:
+        with self._calling("snapshot") as remarks:
             snapshots.save(require_kept(self._place), name, remarks)
 
     def restore(self, name: str) -> None:
@@ -251,8 +257,14 @@ class Cluster:
 
         All jobs and faults end.
         """
-        # A restore ends with a start.
-        self.command("snapshot", "restore", name, "--force", "-c", str(self.number))
+        from ssi.host.cluster.client import audience, restarting, snapshots  # noqa: PLC0415
+
+        is_whole = True
+        with self._calling("snapshot") as remarks:
+            place = require_kept(self._place)
+            if before := snapshots.restore(place, name, remarks):
+                is_whole = restarting.restart_cluster(place, before, audience.Audience(remarks))
+        check_status("snapshot", 0 if is_whole else 1, remarks.getvalue())
         self._note("restore", name)
 
     # -- faults ----------------------------------------------------------------------------------

@@ -5,22 +5,11 @@ from __future__ import annotations
 
 import contextlib
 import io
-import socket
 from collections.abc import Iterator
-from pathlib import Path
 
 from ssi.common.errors import NodeLost, SsiError, TimedOut, UsageError
-from ssi.host.cluster.connection import open_control
 
 _BY_STATUS = {kind.exit_status: kind for kind in (UsageError, NodeLost, TimedOut)}
-
-
-def reach_running(control: Path) -> socket.socket:
-    """Return a connection to the supervisor, or raise NodeLost."""
-    try:
-        return open_control(control)
-    except OSError as error:
-        raise NodeLost(f"the cluster is not running ({error.strerror})") from error
 
 
 def _describe(verb: str, status: int, remarks: str) -> str:

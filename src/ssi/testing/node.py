@@ -13,17 +13,22 @@ from typing import TYPE_CHECKING
 
 from ssi.common.addresses import address_for_tests, node_name
 from ssi.common.nodes import parse_node
-from ssi.common.tools import BIN
-from ssi.host.cluster.spec import ClusterPlace, require_running
-from ssi.testing.errors import check_status, failing_as
-from ssi.testing.job import CommandFailed, Job, render_tail
-from ssi.testing.waiting import WAIT_S, wait_until
+from ssi.host.cluster.client.job import (
+    COMMAND_S,
+    WAIT_S,
+    Job,
+    finish_job,
+    render_tail,
+    start_job,
+)
+from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
+from ssi.testing.errors import check_status
+from ssi.testing.waiting import wait_until
 
 if TYPE_CHECKING:
     from ssi.testing.cluster import Cluster
 
 Word = str | int | os.PathLike[str]
-COMMAND_S = 300.0
 
 
 def _spell(word: Word) -> str:
@@ -61,14 +66,7 @@ class Node:
         return self.number in self.cluster.status()
 
     def _start(self, argv: tuple[Word, ...], env: Mapping[str, str] | None, cwd: Word) -> Job:
-        prefix = [f"{BIN}/env", "-C", _spell(cwd), "--", *map("=".join, (env or {}).items())]
-        return Job(
-            self.cluster.control,
-            self.number,
-            [*map(_spell, argv)],
-            prefix=prefix if env or cwd != "." else (),
-            environment={"SSI_PROC": "local"},
-        )
+        return start_job(self.cluster.control, self.number, [*map(_spell, argv)], env, _spell(cwd))
 
     def run(
         self,
@@ -85,17 +83,7 @@ class Node:
         """
         __tracebackhide__ = True
         job = self._start(argv, env, cwd)
-        try:
-            job.write(input, close=True)
-            status = job.wait(timeout)
-        finally:
-            job.kill()
-            job.hang_up()
-        if job.error:
-            raise job.error.with_traceback(None)
-        if check and status:
-            raise CommandFailed(status, job.args, job.stdout, job.stderr)
-        return subprocess.CompletedProcess(job.args, status, job.stdout, job.stderr)
+        return finish_job(job, input, timeout=timeout, check=check)
 
     def spawn(self, *argv: Word, env: Mapping[str, str] | None = None, cwd: Word = ".") -> Job:
         """Start a command that runs beside the test; a failure's report has its last output."""
@@ -138,17 +126,12 @@ class Node:
     def _copy(self, source: str, target: str, *, inward: bool) -> None:
         from ssi.host.cluster.client import copying  # noqa: PLC0415 - each pytest loads this file
 
-        place = ClusterPlace(self.cluster.number, self.cluster.directory.parent)
-        if not inward and not place.runtime.is_dir():
-            # A kernel reads the stopped cluster's disks, and its parent must adopt all orphans.
-            self.cluster.command("cp", "-c", str(place.id), "-r", f"{self.number}:{source}", target)
-            return
         copy = copying.copy_in if inward else copying.copy_out
-        with failing_as("cp") as remarks:
+        require = require_running if inward else require_kept
+        with self.cluster._calling("cp") as remarks:  # noqa: SLF001 - no part of the public API
             node = parse_node(str(self.number))
-            status = copy(
-                require_running(place), node, [source], target, recursive=True, remarks=remarks
-            )
+            place = require(ClusterPlace(self.cluster.number))
+            status = copy(place, node, [source], target, recursive=True, remarks=remarks)
         check_status("cp", status, remarks.getvalue())
 
     def crash(self) -> None:

@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-T = TypeVar("T")
+from ssi.host.cluster.client.job import WAIT_S
 
-WAIT_S = 60.0
+T = TypeVar("T")
 
 
 def wait_until(check: Callable[[], T | None], what: str = "", *, timeout: float = WAIT_S) -> T:

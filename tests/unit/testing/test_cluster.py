@@ -6,9 +6,14 @@ import json
 from ssi.testing.cluster import Cluster
 
 SSI = """#!/bin/sh
-printf '{"id": 1, "nodes": [], "state": "%s", "cache": "%s"}' \
+printf '{"state": "%s", "cache": "%s"}' \
     "${XDG_STATE_HOME:-$HOME/.local/state}" "${XDG_CACHE_HOME:-$HOME/.cache}"
 """
+
+
+class Started(Cluster):
+    def _start(self):
+        return 1, []
 
 
 def test_a_test_may_change_its_home(tmp_path, monkeypatch):
@@ -19,7 +24,7 @@ def test_a_test_may_change_its_home(tmp_path, monkeypatch):
     for name in "XDG_STATE_HOME", "XDG_CACHE_HOME":
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("HOME", str(tmp_path / "before"))
-    cluster = Cluster()
+    cluster = Started()
     monkeypatch.setenv("HOME", str(home := tmp_path / "start"))
     with cluster:
         monkeypatch.setenv("HOME", str(tmp_path / "after"))

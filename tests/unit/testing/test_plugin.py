@@ -9,21 +9,21 @@ pytestmark = pytest.mark.ssi(3, memory="500M", data="2G")
 
 
 @pytest.fixture(autouse=True)
-def commands(monkeypatch, tmp_path):
-    """The commands of the test's cluster, of which none is run."""
+def starts(monkeypatch, tmp_path):
+    """The options of the test's cluster, which is not started."""
     given = []
 
-    def command(_, *words):
-        given.append(words)
-        return '{"id": 1, "nodes": []}'
+    def start(cluster):
+        given.append(cluster._options)
+        return 1, []
 
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setattr(Cluster, "command", command)
+    monkeypatch.setattr(Cluster, "_start", start)
     return given
 
 
 @pytest.mark.usefixtures("ssi_cluster")
 @pytest.mark.ssi(nodes=1, data="3G")
-def test_marks_are_merged_and_the_nearest_wins(commands):
-    (start,) = commands
-    assert start[-3:] == ("1", "--memory=500M", "--data=3G")
+def test_marks_are_merged_and_the_nearest_wins(starts):
+    (options,) = starts
+    assert (options.nodes, options.memory, options.data) == ("1", "500M", "3G")

@@ -21,11 +21,10 @@ from support.scripted import make_row
 
 
 class Started(Cluster):
-    """Its supervisor listens already. It needs the command line for nothing but the start."""
+    """Its supervisor listens already."""
 
-    def command(self, *words):
-        assert words[0] == "start"
-        return '{"id": 10001, "nodes": [1, 2]}'
+    def _start(self):
+        return 10001, [1, 2]
 
 
 @pytest.fixture
@@ -76,6 +75,7 @@ def test_a_boot_prints_nothing(cluster, scripted, call, capfd, monkeypatch):
         (lambda it: it.boot(), "add 10001", UsageError),
         (lambda it: it.snapshot("a/b"), "snapshot save a/b", UsageError),
         (lambda it: it.snapshot("one"), "snapshot save one", Busy),
+        (lambda it: it.restore("none"), "snapshot restore none", SsiError),
         (lambda it: it.node(1).copy_in("none", "/srv"), "cp -r ./none 1:/srv", SsiError),
     ],
 )
@@ -91,7 +91,7 @@ def test_an_error_has_its_type_and_the_commands_text(cluster, scripted, work, wo
     with pytest.raises(kind) as called:
         work(cluster)
     with pytest.raises(SsiError, match=f"has failed with status {kind.exit_status}:") as typed:
-        Cluster.command(cluster, *words.split())
+        cluster.command(*words.split())
     assert str(called.value) == str(typed.value)
 
 
@@ -186,4 +186,6 @@ def test_a_stopped_cluster_refuses_and_leaves_nothing(scripted, monkeypatch, tmp
 @pytest.mark.usefixtures("empty_home")
 def test_a_wrong_option_of_the_start():
     with pytest.raises(UsageError, match="status 2:\nssi: memory"), Cluster(memory="much"):
+        pass
+    with pytest.raises(UsageError, match="unrecognized arguments: -x"), Cluster(options=["-x"]):
         pass

@@ -17,7 +17,7 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
 from ssi.host.build.plan import HostError, full_disk
-from ssi.host.paths import cache_dir
+from ssi.host.paths import cache_dir, name_directories, using_directories
 from ssi.host.uml.process import group_members, reap_group
 
 PACKAGES = {
@@ -102,6 +102,7 @@ class Beside(threading.Thread):
     def __init__(self, work: Callable[[], None]) -> None:
         super().__init__(daemon=True)
         self._work = work
+        self._directories = name_directories()
         self._error: BaseException | None = None
         self._ended = threading.Event()  # Ctrl-C in join() would make the thread look ended
         self.is_cancelled = False
@@ -109,7 +110,8 @@ class Beside(threading.Thread):
 
     def run(self) -> None:
         try:
-            self._work()
+            with using_directories(self._directories):
+                self._work()
         except BaseException as error:
             self._error = error
         finally:

@@ -16,12 +16,13 @@ from pathlib import Path
 
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
+from ssi.host.blocking import run_blocking
 from ssi.host.build.plan import full_disk, read_record
 from ssi.host.paths import is_plain
 from ssi.host.uml.cmdline import KernelSpec, kernel_argv
 from ssi.host.uml.links import Links
 from ssi.host.uml.notify import Notification, NotificationKind, NotifySocket
-from ssi.host.uml.process import UmlProcess, become_subreaper
+from ssi.host.uml.process import UmlProcess
 
 DEADLINE_S = 300.0
 TAIL_LINES = 15
@@ -95,7 +96,6 @@ class Outcome:
 
 async def _run(spec: Installation, directory: Path, log: Path, outcome: Outcome) -> str:
     """Run the installer; return the failure of the process itself, or an empty string."""
-    become_subreaper()
     deadline_s = DEADLINE_S + (spec.userland or spec.software).stat().st_size / SLOWEST
     notify = NotifySocket(directory / "notify")
     notify.on_notification = outcome.take
@@ -149,7 +149,7 @@ def install(spec: Installation, log: Path, on_phase: Callable[[str], None]) -> N
     with tempfile.TemporaryDirectory(
         prefix="ssi-install-", dir=base if fits else "/tmp", ignore_cleanup_errors=True
     ) as directory:
-        trouble = asyncio.run(_run(spec, Path(directory), log, outcome))
+        trouble = run_blocking(_run(spec, Path(directory), log, outcome))
     if outcome.done:
         _stamp(spec.disk, version)
         return

@@ -9,6 +9,9 @@ ROOT_FD has the lock of the root, which each node's kernel inherits.
 The guard does nothing but wait for the supervisor and then end all that is left of the cluster, so
 that even a supervisor that was killed leaves nothing behind.
 
+The first process ends at once, so the guard is no child of the client, which may be a user's test.
+The guard stays alone in that process's group, by which the client can signal it.
+
 This module keeps its name: `ssi clean` finds the guards of all versions by it.
 """
 
@@ -28,6 +31,8 @@ def main() -> int:
     """Run the supervisor of a cluster and clean up after it."""
     place = ClusterPlace(int(sys.argv[1]))
     ready, root = int(sys.argv[3]), int(sys.argv[4])
+    if os.fork():
+        os._exit(0)
     become_subreaper()
     # Only the supervisor ends the cluster: clients must ask the supervisor.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -35,6 +40,7 @@ def main() -> int:
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
     pid = os.fork()
     if pid == 0:
+        os.setpgid(0, 0)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
         # Only the child loads asyncio.
         from ssi.host.cluster.supervisor import main as supervisor  # noqa: PLC0415

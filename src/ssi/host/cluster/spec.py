@@ -83,13 +83,11 @@ class ClusterPlace:
     """The directories of one cluster."""
 
     id: int
-    above: Path | None = dataclasses.field(default=None, compare=False)
-    """The directory of all clusters; by default, the one that the environment names."""
 
     @property
     def state(self) -> Path:
         """The directory that is kept between stop and start."""
-        return (self.above or state_dir()) / str(self.id)
+        return state_dir() / str(self.id)
 
     @property
     def runtime(self) -> Path:

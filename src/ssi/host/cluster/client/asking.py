@@ -15,6 +15,7 @@ import socket
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, Self, TextIO
 
 from ssi.common import wire
@@ -53,6 +54,14 @@ def reach(place: ClusterPlace, timeout_s: float | None = None) -> socket.socket:
             f"cluster {place.id} has no supervisor ({error.strerror})",
             hint="`ssi clean` removes the leftovers of a crash",
         ) from error
+
+
+def reach_running(control: Path) -> socket.socket:
+    """Return a connection to the supervisor, or raise NodeLost."""
+    try:
+        return open_control(control)
+    except OSError as error:
+        raise NodeLost(f"the cluster is not running ({error.strerror})") from error
 
 
 def encode_request(request: Request, remarks: TextIO) -> bytes:

@@ -114,7 +114,7 @@ def _copy(
         else:
             from ssi.host.cluster.disks.maintenance import run_inside  # noqa: PLC0415 - loads asyncio
 
-            status = run_inside(place, node, argv, theirs)
+            status = run_inside(place, node, argv, theirs, remarks)
     finally:
         os.close(theirs)
         try:

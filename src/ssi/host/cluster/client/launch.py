@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Starting a cluster: check the request, copy the root, run the supervisor."""
+"""The last part of a start: check the request, copy the root, run the supervisor."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import TextIO
 
 from ssi.common.errors import SsiError
 from ssi.common.logfile import older, read_tail
@@ -19,6 +20,7 @@ from ssi.common.wire import Value
 from ssi.host.build.installer import Installation, has_software, install
 from ssi.host.capacity import check_room
 from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.client.leftovers import GUARD
 from ssi.host.cluster.client.stopping import END_S
 from ssi.host.cluster.disks.halves import split_root
 from ssi.host.cluster.disks.kept import claim_root, locked, settle_disks
@@ -36,11 +38,13 @@ from ssi.host.cluster.spec import (
 )
 from ssi.host.cluster.strays import end_strays
 from ssi.host.disk import GFS2_MAGIC, GFS2_SUPERBLOCK, PRIVATE, copy_disk, explain_full_disk
-from ssi.host.paths import TOP, failed_boot_dir, state_dir
+from ssi.host.paths import TOP, failed_boot_dir, name_directories, state_dir
+
+SWEEPER = "ssi.host.cluster.sweeper"
 
 
 class StartRequest(Value):
-    """The options of `ssi start`."""
+    """A start whose settings are checked, and whose images are chosen."""
 
     nodes: tuple[int, ...]
     spec: ClusterSpec
@@ -147,45 +151,65 @@ def _write_spec(place: ClusterPlace, request: StartRequest, source: str, softwar
         partial.rename(place.spec)
 
 
-def _run_supervisor(place: ClusterPlace, lock: int, root: int) -> subprocess.Popen[bytes]:
-    """Start the cluster's guard; return the process when the control socket exists."""
+def _spawn(
+    module: str, place: ClusterPlace, fds: Sequence[int], *, stdin: int, output: int
+) -> subprocess.Popen[bytes]:
+    """Start a module for the cluster in a session of its own; its arguments name `fds`."""
+    return subprocess.Popen(
+        [sys.executable, "-P", "-m", module, str(place.id), *map(str, fds)],
+        stdin=stdin,
+        stdout=output,
+        stderr=output,
+        pass_fds=fds,
+        start_new_session=True,
+        cwd="/",
+        env={**os.environ, **name_directories(), "PYTHONPATH": str(TOP / "src")},
+    )
+
+
+@contextlib.contextmanager
+def _swept(place: ClusterPlace) -> Iterator[None]:
+    """Have the cluster deleted if this process is killed during the block."""
+    with place.lock.open("r+b") as lock:
+        sweeper = _spawn(
+            SWEEPER, place, [lock.fileno()], stdin=subprocess.PIPE, output=subprocess.DEVNULL
+        )
+    with sweeper:
+        try:
+            yield
+        finally:
+            sweeper.kill()
+
+
+def _end_guard(group: int) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(group, signal.SIGTERM)
+
+
+def _run_supervisor(place: ClusterPlace, lock: int, root: int) -> int:
+    """Start the cluster's guard; return its process group when the control socket exists."""
     read_end, write_end = os.pipe()
     if place.supervisor_log.exists():
         place.supervisor_log.replace(older(place.supervisor_log))
     with os.fdopen(read_end, "rb") as ready, place.supervisor_log.open("ab") as log:
         try:
-            process = subprocess.Popen(
-                [
-                    sys.executable,
-                    "-P",
-                    "-m",
-                    "ssi.host.cluster.guard",
-                    str(place.id),
-                    str(lock),
-                    str(write_end),
-                    str(root),
-                ],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                pass_fds=(lock, write_end, root),
-                start_new_session=True,
-                cwd="/",
-                env={**os.environ, "PYTHONPATH": str(TOP / "src")},
-            )
+            fds = lock, write_end, root
+            process = _spawn(GUARD, place, fds, stdin=subprocess.DEVNULL, output=log.fileno())
         finally:
             os.close(write_end)
         try:
             started = ready.read(1)
+            process.wait()
         except BaseException:  # after Ctrl-C the supervisor would wait for a request
-            process.terminate()
+            _end_guard(process.pid)
+            process.wait()
             raise
         if not started:
             last_lines = read_tail(place.supervisor_log)
             raise SsiError(
                 f"the supervisor did not start: {last_lines}", hint=str(place.supervisor_log)
             )
-    return process
+    return process.pid
 
 
 @contextlib.contextmanager
@@ -226,8 +250,8 @@ def _make_directory(number: int) -> ClusterPlace:
     return place
 
 
-def start_cluster(
-    request: StartRequest, *, explicit_root: bool
+def launch_cluster(
+    request: StartRequest, *, explicit_root: bool, remarks: TextIO | None = None
 ) -> tuple[ClusterPlace, list[int], list[str]]:
     """Start a cluster; return the nodes that have come up, and notes on missing features.
 
@@ -247,6 +271,8 @@ def start_cluster(
                 f"cluster {place.id} is running, although its directory {place.state} was removed",
                 hint=f"ssi stop {place.id}",
             )
+        if request.spec.owner == os.getpid():
+            held.enter_context(_swept(place))
         # The kernels of leftover nodes would write to the same root.
         if ended := len(list(end_strays(place))):
             notes.append(f"ended the nodes that a killed supervisor had left: {ended}")
@@ -271,10 +297,10 @@ def start_cluster(
         # This callback runs after this process has released the lock. The supervisor then still
         # holds the lock, ends when this client disconnects, and needs its directories until then.
         undo.callback(wait_unlocked, place, END_S)
-        supervisor = _run_supervisor(place, lock, root)
+        guard = _run_supervisor(place, lock, root)
         # The supervisor may not have received the request yet.
-        undo.callback(supervisor.terminate)
+        undo.callback(_end_guard, guard)
         with _saving_logs(place):
-            answer = ask(place, Start(list(request.nodes), request.hosts))
+            answer = ask(place, Start(list(request.nodes), request.hosts), remarks)
         undo.pop_all()
     return place, answer.nodes, [*notes, *answer.notes]

@@ -8,20 +8,23 @@ when both were killed, or the whole machine crashed.
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import shutil
 import signal
 import time
 from collections.abc import Iterator
 
-from ssi.common.errors import SsiError
+from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.wire import Value
-from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.client.asking import Conversation, ask, reach_running
+from ssi.host.cluster.client.stopping import END_S
 from ssi.host.cluster.disks.kept import locked
 from ssi.host.cluster.liveness import holds_lock, is_alive, wait_unlocked
-from ssi.host.cluster.requests import Status
+from ssi.host.cluster.requests import Discard, Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running, remove_runtime
 from ssi.host.cluster.strays import ENDS_WITHIN_S, end_strays, find_holders
+from ssi.host.disk import try_lock
 
 ANSWERS_WITHIN_S = 5.0
 
@@ -68,6 +71,25 @@ def forget_stopped(place: ClusterPlace) -> Iterator[Removed]:
         yield from _remove_runtime(place)
         shutil.rmtree(place.state)
     yield Removed(place.id, f"its root, swap and logs in {place.state}")
+
+
+def discard_cluster(place: ClusterPlace) -> None:
+    """End a temporary cluster at once, if it still runs, and delete it."""
+    with contextlib.suppress(FileNotFoundError), place.lock.open() as lock:
+        with (
+            contextlib.suppress(NodeLost),
+            Conversation(reach_running(place.control), io.StringIO()) as conversation,
+        ):
+            conversation.ask(Discard())
+        deadline = time.monotonic() + END_S
+        while not try_lock(lock):
+            if time.monotonic() > deadline:
+                raise TimedOut(f"cluster {place.id} does not end", hint="ssi clean --force")
+            time.sleep(0.02)  # flock(2) has no wait with a deadline
+        # Another cluster may have got the number already. A stopped one still has this lock.
+        if os.fstat(lock.fileno()).st_nlink:
+            lock.close()
+            list(forget_stopped(place))
 
 
 def _claimed(place: ClusterPlace) -> contextlib.AbstractContextManager[object]:

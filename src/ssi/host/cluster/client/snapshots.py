@@ -14,6 +14,7 @@ from typing import TextIO
 
 from ssi.common.errors import Busy, SsiError, UsageError
 from ssi.common.wire import Value
+from ssi.host.cluster.answers import ClusterStatus
 from ssi.host.cluster.client.asking import Conversation, ask, reach
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.stopping import crash_nodes
@@ -128,8 +129,11 @@ def save(place: ClusterPlace, name: str, remarks: TextIO | None = None) -> float
     return paused_s
 
 
-def restore(place: ClusterPlace, name: str) -> None:
-    """Give a cluster a snapshot's disks. A running cluster ends only once the copy is whole."""
+def restore(place: ClusterPlace, name: str, remarks: TextIO | None = None) -> ClusterStatus | None:
+    """Give a cluster a snapshot's disks; return its last status if it was running.
+
+    A running cluster ends only once the copy is whole.
+    """
     with _working(place) as work:
         source, new = find(place, name), work / "new"
         _copy_disks(source, new)
@@ -142,12 +146,14 @@ def restore(place: ClusterPlace, name: str) -> None:
         )
         (new / place.spec.name).write_text(spec.to_json())
         _sync(new)
-        if listens(place):
-            crash_nodes(place, ask(place, Status()).running)
+        status = ask(place, Status()) if listens(place) else None
+        if status:
+            crash_nodes(place, status.running, remarks)
         place.root.touch()  # the user may have lost the root
         with stopped(place):
             new.rename(place.state / INCOMING)
             settle_disks(place)
+    return status
 
 
 def remove(place: ClusterPlace, name: str) -> None:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import re
@@ -13,16 +12,17 @@ import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import IO
+from typing import IO, TextIO
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.logfile import read_tail
+from ssi.host.blocking import run_blocking
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.cluster.disks.fsck import Finding, judge
 from ssi.host.cluster.disks.kept import stopped
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.uml.cmdline import DELAY_LOOP, KernelSpec, kernel_argv
-from ssi.host.uml.process import UmlProcess, become_subreaper
+from ssi.host.uml.process import UmlProcess
 
 MOUNT = "mount -t gfs2 -o noatime,lockproto=lock_nolock,acl /dev/ubda /sysroot"
 """Also replays the journals of crashed nodes."""
@@ -40,7 +40,6 @@ def _find_images(place: ClusterPlace) -> tuple[Path, Path]:
 
 
 async def _run_kernel(argv: Sequence[str], fds: Sequence[int], log: IO[bytes]) -> None:
-    become_subreaper()
     process = await UmlProcess.start(argv, pass_fds=fds, log=log)
     try:
         await process.wait()
@@ -56,6 +55,7 @@ def _run_script(
     output: int = 1,
     more: Mapping[str, Path] | None = None,
     dry: bool = False,
+    remarks: TextIO | None = None,
 ) -> int:
     """Run a script beside the root and `more` disks; return its status. `dry`: keep no write."""
     kernel, ramdisk = _find_images(place)
@@ -87,24 +87,27 @@ def _run_script(
         )
         argv = kernel_argv(alone)
         with log.open("wb") as file:
-            asyncio.run(_run_kernel(argv, (lock, said.fileno(), errors.fileno()), file))
-        for source, fd in (said, output), (errors, 2):
-            source.seek(0)
-            with open(fd, "wb", closefd=False) as target:
-                shutil.copyfileobj(source, target)
+            run_blocking(_run_kernel(argv, (lock, said.fileno(), errors.fileno()), file))
+        said.seek(0)
+        with open(output, "wb", closefd=False) as target:
+            shutil.copyfileobj(said, target)
+        errors.seek(0)
+        (remarks or sys.stderr).write(errors.read().decode(errors="replace"))
     if not (found := re.search(rb"ssi-status (\d+)", log.read_bytes())):
         raise SsiError(f"the kernel has ended early: {read_tail(log)}", hint=f"see {log}")
     return int(found[1])
 
 
-def run_inside(place: ClusterPlace, node: int, argv: Sequence[str], output: int) -> int:
+def run_inside(
+    place: ClusterPlace, node: int, argv: Sequence[str], output: int, remarks: TextIO | None
+) -> int:
     """Run a program of the root, with the data disk of `node`; return its status."""
     with stopped(place) as lock:
         more = {"ubd2": place.data(node)} if place.data(node).exists() else {}
         data = ["mount -t ext4 /dev/ubdc /sysroot/data"] if more else []
         inside = ["unshare", "--root=/sysroot", "--wd=/root", "env", "LANG=C.UTF-8", *argv]
         script = "\n".join([MOUNT, *data, shlex.join(inside)])
-        return _run_script(place, lock, script, output=output, more=more)
+        return _run_script(place, lock, script, output=output, more=more, remarks=remarks)
 
 
 def check_root(place: ClusterPlace, *, repair: bool) -> Finding:

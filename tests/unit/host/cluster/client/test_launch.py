@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ssi.common.errors import SsiError
-from ssi.host.cluster.client.launch import GFS2_MAGIC, GFS2_SUPERBLOCK, StartRequest, start_cluster
+from ssi.host.cluster.client.launch import GFS2_MAGIC, GFS2_SUPERBLOCK, StartRequest, launch_cluster
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec, make_runtime
 from ssi.host.cluster.strays import find_strays
 from ssi.host.disk import lock_disk
@@ -35,7 +35,7 @@ def request_(
 
 
 def start(request: StartRequest) -> None:
-    start_cluster(request, explicit_root=False)
+    launch_cluster(request, explicit_root=False)
 
 
 def test_a_running_cluster_whose_directory_was_removed_is_left_alone(

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-import argparse
+import dataclasses
 import shlex
 from pathlib import Path
 from typing import Any
@@ -11,11 +11,11 @@ from typing import Any
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
+from ssi.common.wire import Value
+from ssi.host.cluster.client.options import SWAP_MB, StartOptions
 from ssi.host.cluster.spec import FIRST_ID, NEW, ClusterPlace, ClusterSpec, list_kept, list_running
 from ssi.host.paths import cache_dir
 from ssi.host.project import NAME, Project, read_project
-
-SWAP_MB = 64
 
 
 def choose_token(nodes: int) -> int:
@@ -24,7 +24,7 @@ def choose_token(nodes: int) -> int:
 
 
 def _list_options(spec: ClusterSpec) -> dict[str, Any]:
-    """Return the options that give `spec`, by their names in the parser."""
+    """Return the options that give `spec`, by their names in StartOptions."""
     built = cache_dir().resolve()
     images = {"kernel": spec.kernel, "initrd": spec.ramdisk}
     return {
@@ -58,16 +58,18 @@ def render_settings(spec: ClusterSpec) -> str:
     return shlex.join(words)
 
 
-def _choose_cluster(args: argparse.Namespace, project: Project | None) -> int:
+def _choose_cluster(options: StartOptions, project: Project | None) -> int:
     """Return the number of the cluster to start; a project has a cluster of its own."""
-    if args.new or args.cluster:
-        return NEW if args.new else int(args.cluster)
+    if options.new:
+        return NEW
+    if options.cluster:
+        return options.cluster
     specs = {place: place.read_spec() for place in list_kept()}
     file = str(project.file) if project else ""
     fitting = [
         at.id for at, spec in specs.items() if spec and (spec.project, spec.owner) == (file, 0)
     ]
-    if args.again and not project:
+    if options.again and not project:
         stopped = sorted(place.id for place in specs.keys() - set(list_running()))
         if len(stopped) > 1:
             ids = ", ".join(map(str, stopped))
@@ -76,7 +78,7 @@ def _choose_cluster(args: argparse.Namespace, project: Project | None) -> int:
     if project:
         return min(fitting, default=NEW)
     first = specs.get(ClusterPlace(FIRST_ID))
-    if first and FIRST_ID not in fitting and args.fresh:
+    if first and FIRST_ID not in fitting and options.fresh:
         raise UsageError(
             f"cluster {FIRST_ID} belongs to {first.project or 'a test'}",
             hint=f"say `--new`, or `-c {FIRST_ID}` to discard its root",
@@ -84,20 +86,28 @@ def _choose_cluster(args: argparse.Namespace, project: Project | None) -> int:
     return FIRST_ID
 
 
-def complete(args: argparse.Namespace) -> tuple[Project | None, ClusterSpec | None]:
-    """Fill in the cluster and the missing options; return the project and the last start's spec."""
-    file = args.file or (Path(NAME) if Path(NAME).exists() and not args.no_file else None)
+class StartSettings(Value):
+    """The options of a start with the missing ones filled in, and where those come from."""
+
+    options: StartOptions
+    cluster: int
+    project: Project | None
+    last: ClusterSpec | None
+    """The cluster's last start."""
+
+
+def complete(options: StartOptions) -> StartSettings:
+    """Choose the cluster, and fill in the missing options."""
+    file = options.file or (Path(NAME) if Path(NAME).exists() and not options.no_file else None)
     project = read_project(file) if file else None
-    args.cluster = _choose_cluster(args, project)
-    last = ClusterPlace(args.cluster).read_spec()
-    options = project.options if project else {}
-    if args.again:
+    cluster = _choose_cluster(options, project)
+    last = ClusterPlace(cluster).read_spec()
+    defaults = project.options if project else {}
+    if options.again:
         if not last:
             raise SsiError(
                 "there is no earlier start to repeat", hint="`ssi ls` lists the clusters"
             )
-        options = _list_options(last)
-    for name, value in options.items():
-        if not getattr(args, name):
-            setattr(args, name, value)
-    return project, last
+        defaults = _list_options(last)
+    missing = {name: value for name, value in defaults.items() if not getattr(options, name)}
+    return StartSettings(dataclasses.replace(options, **missing), cluster, project, last)

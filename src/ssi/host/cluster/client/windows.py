@@ -9,8 +9,8 @@ import subprocess
 import sys
 from collections.abc import Iterable
 from pathlib import Path
+from typing import TextIO
 
-from ssi.cli.output import talk
 from ssi.common.errors import UsageError
 from ssi.host.paths import IS_PACKAGE, TOP
 from ssi.host.probes import try_command
@@ -58,15 +58,17 @@ def xterm_argv(cluster: int, node: int) -> list[str]:
     return ["xterm", "-T", f"node{node} of cluster {cluster}", "-e", *console_argv(cluster, node)]
 
 
-def open_windows(cluster: int, nodes: Iterable[int], choice: str) -> None:
-    """Open a window for each of `nodes`. A failure is printed, not raised."""
+def open_windows(
+    cluster: int, nodes: Iterable[int], choice: str, remarks: TextIO | None = None
+) -> None:
+    """Open a window for each of `nodes`. A failure is only a remark."""
     kind = _choose(choice)
     if kind is None:
         return
     open_one = _open_xterm if kind == "xterm" else _open_tmux
     for node in nodes:
         if failure := open_one(cluster, node):
-            talk(f"no window for the console of node{node}: {failure}")
+            (remarks or sys.stderr).write(f"no window for the console of node{node}: {failure}\n")
             return
 
 

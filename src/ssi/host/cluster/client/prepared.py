@@ -9,8 +9,6 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from ssi.cli.output import talk
-from ssi.cli.stop import CLUSTER_S
 from ssi.common.errors import BuildError, UsageError
 from ssi.common.tools import BIN
 from ssi.host.build.artifacts import build, find_artifacts
@@ -18,15 +16,19 @@ from ssi.host.build.digest import digest_text
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import explain_disk, locked
 from ssi.host.build.root import describe_origin
+from ssi.host.cluster.client.audience import Audience
+from ssi.host.cluster.client.installing import install_packages
+from ssi.host.cluster.client.job import COMMAND_S, finish_job, start_job
 from ssi.host.cluster.client.launch import StartRequest, describe_image
-from ssi.host.cluster.client.stopping import stop_cluster
+from ssi.host.cluster.client.leftovers import discard_cluster
+from ssi.host.cluster.client.options import StartOptions
+from ssi.host.cluster.client.stopping import CLUSTER_S, stop_cluster
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.config import ROOT_MIB
 from ssi.host.disk import copy_disk, is_root_image
 from ssi.host.paths import cache_dir
 from ssi.host.project import Project
 from ssi.host.proxies import PROLOGUE, read_proxies
-from ssi.testing import Cluster
 
 KEPT, IN_USE_S = 5, 3600
 """The cache keeps so many roots, and all that were used within this time."""
@@ -36,41 +38,35 @@ SHRINK = f"apt-get distclean || apt-get clean; sync; {BIN}/fstrim /; sync"
 """Each start copies the root, and apt's files would be a third of it."""
 
 
-def _build(project: Project, request: StartRequest, target: Path) -> None:
-    spec = request.spec
-    options = [
-        "--no-file",
-        "-k",
-        str(spec.kernel),
-        "-i",
-        str(spec.ramdisk),
-        "-r",
-        str(request.root),
-    ]
-    if spec.guarded:
-        options.append("--guarded")
-    memory, volumes = max(MEMORY_MIB, spec.memory_mib), project.options["volume"]
+def _choose_options(project: Project, request: StartRequest) -> StartOptions:
+    """Return the options of the temporary cluster that prepares the root."""
+    return StartOptions(
+        nodes="1",
+        root=request.root,
+        kernel=request.spec.kernel,
+        initrd=request.spec.ramdisk,
+        memory=str(max(MEMORY_MIB, request.spec.memory_mib)),
+        guarded=request.spec.guarded,
+        volume=project.options["volume"],
+        new=True,
+        no_file=True,
+        owner=os.getpid(),
+    )
+
+
+def _set_up(place: ClusterPlace, project: Project, audience: Audience) -> None:
     proxies = read_proxies()
     if proxies.note:
-        talk(proxies.note)
-    with Cluster(1, memory=memory, data=0, volumes=volumes, options=options) as cluster:
-        if project.packages:
-            talk(f"preparing the root: installing {', '.join(project.packages)}")
-            cluster.install(*project.packages)
-        if script := project.setup:
-            talk("preparing the root: running the set-up script")
-            script = script if script.startswith("#!") else f"#!/bin/sh -e\n{script}"
-            cluster.node(1).run(
-                "sh",
-                "-ec",
-                PROLOGUE + SETUP,
-                input=os.fsencode(script),
-                env=proxies.environment,
-                timeout=None,
-            )
-        cluster.node(1).run("sh", "-c", SHRINK)
-        stop_cluster(ClusterPlace(cluster.number), timeout_s=CLUSTER_S)
-        copy_disk(cluster.directory / "root.img", target, private=True)
+        audience.tell(proxies.note)
+    if project.packages:
+        audience.tell(f"preparing the root: installing {', '.join(project.packages)}")
+        install_packages(place.control, 1, project.packages)
+    if script := project.setup:
+        audience.tell("preparing the root: running the set-up script")
+        script = script if script.startswith("#!") else f"#!/bin/sh -e\n{script}"
+        job = start_job(place.control, 1, ["sh", "-ec", PROLOGUE + SETUP], proxies.environment)
+        finish_job(job, os.fsencode(script))
+    finish_job(start_job(place.control, 1, ["sh", "-c", SHRINK]), timeout=COMMAND_S)
 
 
 def _evict(directory: Path) -> None:
@@ -94,7 +90,7 @@ def _find_cached(inputs: str, make: Callable[[Path], None]) -> Path:
     return root
 
 
-def find_root(origin: Path, size_mib: int) -> Path:
+def find_root(origin: Path, size_mib: int, audience: Audience) -> Path:
     """Return the image for the key `root` of a project."""
     if is_root_image(origin):
         if size_mib != ROOT_MIB:
@@ -102,9 +98,7 @@ def find_root(origin: Path, size_mib: int) -> Path:
         return origin
 
     def make(target: Path) -> None:
-        from ssi.cli.build import building  # noqa: PLC0415 - later starts need not load rich
-
-        with building() as report:
+        with audience.building() as report:
             build("root", BuildOptions(origin=origin, size_mib=size_mib), report, target)
 
     software = find_artifacts().software
@@ -112,10 +106,25 @@ def find_root(origin: Path, size_mib: int) -> Path:
     return _find_cached(f"{describe_origin(origin)} {size_mib} {version}", make)
 
 
-def prepare_root(project: Project, request: StartRequest) -> Path:
+def prepare_root(
+    project: Project,
+    request: StartRequest,
+    audience: Audience,
+    start: Callable[[StartOptions], ClusterPlace],
+) -> Path:
     """Return a copy of the request's root with the project's packages and set-up."""
+
+    def make(target: Path) -> None:
+        place = start(_choose_options(project, request))
+        try:
+            _set_up(place, project, audience)
+            stop_cluster(place, timeout_s=CLUSTER_S, remarks=audience.remarks)
+            copy_disk(place.root, target, private=True)
+        finally:
+            discard_cluster(place)
+
     inputs = f"{project.digest} {describe_image(request.root)}"
     try:
-        return _find_cached(inputs, lambda target: _build(project, request, target))
+        return _find_cached(inputs, make)
     except subprocess.SubprocessError as error:
         raise BuildError(f"{project.file}: the root cannot be prepared: {error}") from error

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from ssi.cli.main import make_parser
-from ssi.cli.settings import complete
 from ssi.common.errors import SsiError
+from ssi.host.cluster.client.options import StartOptions
+from ssi.host.cluster.client.settings import complete
 from ssi.host.cluster.spec import NEW, ClusterPlace, ClusterSpec
 
 
@@ -26,17 +26,17 @@ def keep(number, **fields):
 
 
 def parse(words=""):
-    complete(args := make_parser("start").parse_args(["start", *words.split()]))
-    return args
+    return complete(StartOptions().with_words(words.split()))
 
 
 def test_again_repeats_all_that_the_command_does_not_say():
     with pytest.raises(SsiError, match="no earlier start"):
         parse("--again")
     keep(10002, nodes=5, guarded=True, publish=("80",))
-    args = parse("--again -m 1G")
-    assert (args.cluster, args.nodes, args.memory) == (10002, "5", "1G")
-    assert (args.guarded, args.publish) == (True, ["80"])
+    settings = parse("--again -m 1G")
+    options = settings.options
+    assert (settings.cluster, options.nodes, options.memory) == (10002, "5", "1G")
+    assert (options.guarded, options.publish) == (True, ["80"])
     assert parse().cluster == 10001
 
 
@@ -44,7 +44,7 @@ def test_a_project_has_its_own_cluster(tmp_path):
     Path("ssi.toml").write_text("nodes = 2")
     keep(10001)
     keep(10002, project=str(tmp_path / "ssi.toml"), owner=1)
-    assert (parse().cluster, parse().nodes, parse("4").nodes) == (NEW, "2", "4")
+    assert (parse().cluster, parse().options.nodes, parse("4").options.nodes) == (NEW, "2", "4")
     keep(10003, project=str(tmp_path / "ssi.toml"))
     assert (parse().cluster, parse("--no-file").cluster) == (10003, 10001)
 
@@ -55,3 +55,10 @@ def test_fresh_discards_no_root_that_the_user_has_not_meant(fields):
     keep(10002)
     with pytest.raises(SsiError, match="10001 belongs to"):
         parse("--fresh")
+
+
+def test_further_words_win_and_add_to_lists():
+    before = StartOptions(nodes="2", memory="1G", volume=["a:/a"], new=True)
+    after = before.with_words(["-m2G", "-v", "b:/b", "--json"])
+    assert after == StartOptions(nodes="2", memory="2G", volume=["a:/a", "b:/b"], new=True)
+    assert before.volume == ["a:/a"]

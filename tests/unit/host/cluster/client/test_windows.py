@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from ssi.cli import windows
 from ssi.common.errors import UsageError
+from ssi.host.cluster.client import windows
 from support.tree import find_tool
 
 

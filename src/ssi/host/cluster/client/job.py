@@ -16,11 +16,13 @@ from pathlib import Path
 from ssi.common import packets
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.packets import Kind
+from ssi.common.tools import BIN
+from ssi.host.cluster.client.asking import reach_running
 from ssi.host.cluster.client.execution import Ending, Execution, encode_exec
-from ssi.testing.errors import reach_running
-from ssi.testing.waiting import WAIT_S
 
 TAIL_LINES = 30
+WAIT_S = 60.0
+COMMAND_S = 300.0
 
 
 def render_tail(*outputs: str) -> str:
@@ -161,3 +163,39 @@ class Job:
                 self._outputs[Kind.STDERR] += f"ssi: {why}\n".encode(errors="replace")
             self.returncode = status
             self._changed.notify_all()
+
+
+def start_job(
+    control: Path,
+    node: int,
+    argv: Sequence[str],
+    env: Mapping[str, str] | None = None,
+    cwd: str = ".",
+) -> Job:
+    """Start a command that sees only its node's processes. `env` adds variables."""
+    prefix = [f"{BIN}/env", "-C", cwd, "--", *map("=".join, (env or {}).items())]
+    return Job(
+        control,
+        node,
+        argv,
+        prefix=prefix if env or cwd != "." else (),
+        environment={"SSI_PROC": "local"},
+    )
+
+
+def finish_job(
+    job: Job, given: str | bytes = "", *, timeout: float | None = None, check: bool = True
+) -> subprocess.CompletedProcess[str]:
+    """Give a job its whole input, and wait for its end; an error or the timeout kills it."""
+    __tracebackhide__ = True
+    try:
+        job.write(given, close=True)
+        status = job.wait(timeout)
+    finally:
+        job.kill()
+        job.hang_up()
+    if job.error:
+        raise job.error.with_traceback(None)
+    if check and status:
+        raise CommandFailed(status, job.args, job.stdout, job.stderr)
+    return subprocess.CompletedProcess(job.args, status, job.stdout, job.stderr)

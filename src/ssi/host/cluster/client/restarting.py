@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Starting a restored cluster as it ran before, with its added nodes and ports."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TextIO
+
+from ssi.host.cluster.answers import ClusterStatus
+from ssi.host.cluster.client.adding import add_nodes
+from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.client.audience import Audience
+from ssi.host.cluster.client.options import StartOptions
+from ssi.host.cluster.client.starting import StartedCluster, start_cluster
+from ssi.host.cluster.requests import Publish, Status
+from ssi.host.cluster.spec import ClusterPlace
+
+
+def restart_cluster(
+    place: ClusterPlace,
+    before: ClusterStatus,
+    audience: Audience,
+    on_started: Callable[[StartedCluster], None] = lambda _: None,
+) -> bool:
+    """Repeat the last start, and then the additions; return whether all nodes are up."""
+    options = StartOptions(cluster=place.id, again=True, no_file=True, owner=before.owner)
+    started = start_cluster(options, audience)
+    on_started(started)
+    return started.is_whole and _repeat_additions(place, before, audience.remarks)
+
+
+def _repeat_additions(place: ClusterPlace, before: ClusterStatus, remarks: TextIO | None) -> bool:
+    """Publish the ports, and boot the nodes, that the cluster had got since its start."""
+    now, failed = ask(place, Status()), False
+    for remove, has, lacks in (True, now, before), (False, before, now):
+        if ports := _list_ports(has) - _list_ports(lacks):
+            ask(place, Publish(sorted(ports), remove), remarks)
+    added = {row.node: row.host for row in before.nodes if row.node not in now.running}
+    for host in sorted({*added.values()}):
+        nodes = [node for node in added if added[node] == host]
+        failed |= bool(add_nodes(place, nodes, host, remarks).failed)
+    return not failed
+
+
+def _list_ports(status: ClusterStatus) -> set[str]:
+    """Return the cluster's published ports, as `ssi publish` takes them."""
+    ports = set()
+    for row in status.published:
+        if not row.node:
+            outer, slash, protocol = row.port.partition("/")
+            ports.add(f"{outer}:{row.inner_port}{slash}{protocol}")
+    return ports

@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Deletes a temporary cluster whose owner is killed while it starts that cluster.
+
+    python -m ssi.host.cluster.sweeper CLUSTER LOCK_FD
+
+No supervisor watches the owner yet. The owner holds the standard input open, and kills this process
+when the start is over. LOCK_FD is the cluster's lock file, without the lock.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import sys
+
+from ssi.host.cluster.spec import ClusterPlace, remove_runtime
+
+
+def main() -> None:
+    """Wait for the owner's end, and for the guard's if there is one."""
+    place, lock = ClusterPlace(int(sys.argv[1])), int(sys.argv[2])
+    sys.stdin.read()
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    if os.fstat(lock).st_nlink:  # else the cluster is deleted, and another may have its number
+        remove_runtime(place)
+        shutil.rmtree(place.state, ignore_errors=True)
+
+
+if __name__ == "__main__":
+    main()
