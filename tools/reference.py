@@ -173,7 +173,7 @@ def main(directory: Path) -> None:
     of_node = node.list_pages(NATIVE / "libssi/ssi.h")
     libssi = of_node.pop("libssi.3")
     pages: dict[str, Iterable[str]] = {
-        "host-commands.md": [HOST, *render_commands(manual.list_pages())],
+        "host-commands.md": [HOST, *render_commands(manual.list_host_pages())],
         "node-commands.md": [NODE, render_index(of_node), *render_commands(of_node)],
         "libssi.md": ["# libssi", *render_sections(libssi, "## {}")],
         "ssi-api.md": render_library(api),

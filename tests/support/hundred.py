@@ -4,7 +4,7 @@
 import asyncio
 
 from ssi.common import wire
-from ssi.common.samples import EVERY_S, Node, Process, Sample, Usage
+from ssi.common.samples import EVERY_S, NodeSample, Process, Sample, Usage
 from ssi.monitor.access import Access, HostFacts
 
 NODES = range(1, 101)
@@ -17,9 +17,9 @@ class HundredNodes(Access):
 
     async def run(self, _argv, on_output, **_):
         nodes = [
-            Node(n, "DOWN")
+            NodeSample(n, "DOWN")
             if n in DEAD
-            else Node(n, "UP", Usage(0.5, n * (n % 3 == 0), 9, 16, 0, 0))
+            else NodeSample(n, "UP", Usage(0.5, n * (n % 3 == 0), 9, 16, 0, 0))
             for n in NODES
         ]
         processes = [

@@ -21,7 +21,7 @@ from ssi.host.cluster.spec import ClusterSpec
 from ssi.node.migration.checkpoint.saved import Source, receive_head
 from ssi.node.services.keepalive.record import parse_record, render_record
 from ssi.node.services.leveller.setting import Setting, parse_setting
-from ssi.provision.table import Row, read_rows
+from ssi.provision.table import MachineRow, read_rows
 
 SAMPLES = Path(__file__).parent / "format1"
 
@@ -69,8 +69,8 @@ def test_machine_files(name, kind):
 
 def test_clustertab():
     assert read_rows(SAMPLES / "clustertab") == {
-        1: Row(1, "192.0.2.1", "52:54:00:00:00:01", "/dev/vda"),
-        2: Row(2, "192.0.2.2", "52:54:00:00:00:02"),
+        1: MachineRow(1, "192.0.2.1", "52:54:00:00:00:01", "/dev/vda"),
+        2: MachineRow(2, "192.0.2.2", "52:54:00:00:00:02"),
     }
 
 

@@ -84,7 +84,7 @@ def _boot(charter: Charter, node: int, args: argparse.Namespace) -> None:
     outside, initiator = args.outside and Outside(args.outside), san.read_initiator(f":node{node}")
     machine = Machine(charter, node, args.pxe, outside, bmc, initiator=initiator)
     netboot.add_files(machine, system.choose_kernel(args.kernel))
-    table.replace_row(node, table.Row(node, charter.address_of(node), args.pxe))
+    table.replace_row(node, table.MachineRow(node, charter.address_of(node), args.pxe))
     until_s = time.monotonic() + 60 * args.minutes
     with subprocess.Popen(netboot.server_argv(charter, api.node_number())) as server:
         try:

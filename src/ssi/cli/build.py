@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.cli.output import add_json, print_json, print_line, talk
-from ssi.cli.progress import render_time, reporting
+from ssi.cli.progress import render_duration, reporting
 from ssi.cli.table import print_table
 from ssi.common.errors import UsageError
 from ssi.common.textfile import read_text
@@ -109,7 +109,7 @@ def building() -> Iterator[Report]:
     begin = time.monotonic()
     with reporting() as report:
         yield report
-        report.note(f"done in {render_time(time.monotonic() - begin)}")
+        report.note(f"done in {render_duration(time.monotonic() - begin)}")
 
 
 def _read_option(option: str, file: Path | None) -> str:

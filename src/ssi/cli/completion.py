@@ -14,7 +14,7 @@ import shtab
 from ssi.cli.output import print_line
 from ssi.common.errors import SsiError
 from ssi.host.cluster.client.asking import ask
-from ssi.host.cluster.requests import Status
+from ssi.host.cluster.requests import GetStatus
 from ssi.host.cluster.spec import list_kept, list_running
 from ssi.host.scripts import read_script_beside
 
@@ -93,10 +93,10 @@ def run(args: argparse.Namespace) -> int:
     if args.what in SHELLS:
         print_line(render_script(args.what))
     elif args.what == MANUAL:
-        from ssi.cli.manual import list_pages  # noqa: PLC0415 - only this branch needs the pages
+        from ssi.cli.manual import list_host_pages  # noqa: PLC0415 - only this branch needs the pages
         from ssi.manual.page import render_page  # noqa: PLC0415 - the same
 
-        print_line(render_page("ssi.1", list_pages()["ssi.1"]))
+        print_line(render_page("ssi.1", list_host_pages()["ssi.1"]))
     else:
         for name in _list_names(args.what):
             print_line(str(name))
@@ -133,7 +133,7 @@ def _running_nodes() -> set[int]:
     nodes: set[int] = set()
     for place in list_running():
         with contextlib.suppress(SsiError):  # no error may disturb the prompt
-            nodes.update(ask(place, Status(), timeout_s=ANSWERS_WITHIN_S).running)
+            nodes.update(ask(place, GetStatus(), timeout_s=ANSWERS_WITHIN_S).running)
     return nodes
 
 

@@ -13,7 +13,7 @@ import argparse
 
 from ssi.cli.output import add_json, print_json, print_line
 from ssi.host.build.artifacts import has_shipped
-from ssi.host.doctor import Check, State, examine_host
+from ssi.host.doctor import Check, Fulfillment, examine_host
 from ssi.host.packages import render_install
 
 HEADS = {
@@ -49,4 +49,4 @@ def run(args: argparse.Namespace) -> int:
         print_json(checks)
     else:
         _print_checks(checks, shipped=shipped)
-    return int(any(check.state is State.MISSING for check in checks))
+    return int(any(check.state is Fulfillment.MISSING for check in checks))

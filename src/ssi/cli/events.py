@@ -17,7 +17,7 @@ from ssi.common.errors import TimedOut
 from ssi.common.events import Event
 from ssi.host.cluster.client.access import HostAccess
 from ssi.host.cluster.spec import choose_running
-from ssi.monitor.picture import Contact, Picture
+from ssi.monitor.picture import Freshness, Picture
 
 TIMEOUT_S = 30.0
 
@@ -38,7 +38,9 @@ async def _show(picture: Picture, args: argparse.Namespace) -> None:
     news: list[Event] = []
     picture.on_event = news.append
     following = asyncio.create_task(picture.run())
-    if not await picture.changes.wait_within(TIMEOUT_S, lambda: picture.contact != Contact.WAITING):
+    if not await picture.changes.wait_within(
+        TIMEOUT_S, lambda: picture.contact != Freshness.WAITING
+    ):
         raise TimedOut(f"no events within {TIMEOUT_S:.0f} s: {picture.trouble}")
     last = 0
     while True:
@@ -49,7 +51,7 @@ async def _show(picture: Picture, args: argparse.Namespace) -> None:
             print_line(json.dumps(dataclasses.asdict(event)) if args.json else str(event))
         news.clear()
         finish_output()
-        if args.past or picture.contact is Contact.ENDED:
+        if args.past or picture.contact is Freshness.ENDED:
             following.cancel()
             return
         await picture.changes.wait()

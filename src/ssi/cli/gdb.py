@@ -17,7 +17,7 @@ from ssi.common.errors import SsiError
 from ssi.common.nodes import parse_node
 from ssi.host.build.kernel import add_types, fetch_sources, lacks_types
 from ssi.host.cluster.client.asking import Conversation, ask, reach
-from ssi.host.cluster.requests import Status, Steer
+from ssi.host.cluster.requests import GetStatus, Steer
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.far.placement import MAIN
 from ssi.host.paths import TOP
@@ -42,7 +42,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _find_kernel(place: ClusterPlace, node: int) -> tuple[int, Path]:
     """Return the process and the file of a node's kernel."""
     require_node(place, node)
-    [row] = (row for row in ask(place, Status()).nodes if row.node == node)
+    [row] = (row for row in ask(place, GetStatus()).nodes if row.node == node)
     if row.host != MAIN:
         raise SsiError(f"node{node} runs on {row.host}; gdb needs a node of this host")
     kernel = Path(f"/proc/{row.pid}/exe").readlink()

@@ -13,7 +13,7 @@ from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.answers import ClusterStatus, PortStatus
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.settings import render_settings
-from ssi.host.cluster.requests import Status
+from ssi.host.cluster.requests import GetStatus
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 from ssi.host.far.placement import MAIN
 
@@ -54,7 +54,7 @@ def _describe(cluster: _Listed) -> dict[str, object]:
 
 def _status(place: ClusterPlace) -> _Listed:
     try:
-        return _Listed(place.id, "running", ask(place, Status()))
+        return _Listed(place.id, "running", ask(place, GetStatus()))
     except SsiError as error:
         return _Listed(place.id, f"crashed: {error}")
 

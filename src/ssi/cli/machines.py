@@ -48,7 +48,7 @@ def find_up(arguments: Sequence[str]) -> set[int]:
     return nodes
 
 
-def reach(node: int) -> list[str]:
+def prefix_for_node(node: int) -> list[str]:
     """Return the arguments that run a command on `node`; root's command gets that node's /dev."""
     userland = ["nsenter", "--mount=/proc/1/root/run/userland.ns", f"--wdns={Path.cwd()}", "--"]
     return ["onnode", str(node), "--", *([] if os.getuid() else userland)]
@@ -87,13 +87,13 @@ def _execute(args: argparse.Namespace) -> int:
     if args.no_input:
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     limit = ("timeout", "--foreground", str(args.timeout)) if args.timeout else ()
-    how = ["onall", "-n", fold_nodes(nodes), "--"] if len(nodes) > 1 else reach(*nodes)
+    how = ["onall", "-n", fold_nodes(nodes), "--"] if len(nodes) > 1 else prefix_for_node(*nodes)
     _become(*limit, *how, *argv)
 
 
 def _log_in(args: argparse.Namespace) -> int:
     [node] = find_up([str(args.node)])
-    _become(*reach(node), os.environ.get("SHELL", "/bin/sh"), "-l")
+    _become(*prefix_for_node(node), os.environ.get("SHELL", "/bin/sh"), "-l")
 
 
 def _stop(args: argparse.Namespace) -> int:

@@ -19,7 +19,7 @@ def _list_verbs() -> str:
     return "\n\n".join(paragraphs)
 
 
-def list_pages() -> dict[str, Sections]:
+def list_host_pages() -> dict[str, Sections]:
     """Return ssi(1), a page for each verb, and ssiuml.conf(5)."""
     pages, parser = read_texts("host.toml"), make_parser()
     (verbs,) = (
@@ -36,4 +36,4 @@ def list_pages() -> dict[str, Sections]:
 
 
 if __name__ == "__main__":
-    write_pages(list_pages(), Path(sys.argv[1]))
+    write_pages(list_host_pages(), Path(sys.argv[1]))

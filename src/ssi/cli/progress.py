@@ -28,13 +28,13 @@ EVERY_S = 20.0
 """Between two lines of a step that takes long."""
 
 
-def render_time(seconds: float) -> str:
+def render_duration(seconds: float) -> str:
     """Return `seconds` as people say them."""
     minutes, rest = divmod(round(seconds), 60)
     return f"{minutes} min {rest:02} s" if minutes else f"{rest} s"
 
 
-class Lines(Report):
+class TimedLines(Report):
     """Progress as lines, each with the time since the start: for logs and CI."""
 
     def __init__(self) -> None:
@@ -59,7 +59,7 @@ class Lines(Report):
             return
         self._last = now
         left = (now - self._step_start) / done * max(0, total - done)
-        self.note(f"  {self._name}: {done} of {total}, {render_time(left)} left")
+        self.note(f"  {self._name}: {done} of {total}, {render_duration(left)} left")
 
 
 class Bars(Report):
@@ -96,7 +96,7 @@ class Bars(Report):
 def reporting() -> Iterator[Report]:
     """Yield a report that shows progress on standard error."""
     if not talk.is_terminal:
-        yield Lines()
+        yield TimedLines()
         return
     columns = (
         SpinnerColumn(finished_text="✓"),

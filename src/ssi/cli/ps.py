@@ -29,14 +29,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def render_time(time_s: float) -> str:
+def render_cpu_time(time_s: float) -> str:
     """Return a time of a CPU as ps shows it: minutes and seconds."""
     minutes, seconds = divmod(int(time_s), 60)
     return f"{minutes}:{seconds:02}"
 
 
 def _list_cells(one: ListedProcess) -> tuple[object, ...]:
-    time, command = render_time(one.time_s), make_printable(one.command)
+    time, command = render_cpu_time(one.time_s), make_printable(one.command)
     return one.pid, one.ppid, one.node, one.user, one.state, time, command
 
 

@@ -19,7 +19,7 @@ from ssi.cli.output import add_json, print_json, print_line
 from ssi.cli.request import cluster_option
 from ssi.common.errors import UsageError
 from ssi.host.cluster.client.asking import ask
-from ssi.host.cluster.requests import Publish, Status
+from ssi.host.cluster.requests import GetStatus, Publish
 from ssi.host.cluster.spec import choose_running, parse_cluster
 from ssi.host.net.published import Published
 
@@ -60,7 +60,7 @@ def run(args: argparse.Namespace) -> int:
     if ports:
         published = ask(place, Publish(ports, args.remove)).published
     else:
-        published = ask(place, Status()).published
+        published = ask(place, GetStatus()).published
     if args.json:
         print_json(published)
     elif not ports:

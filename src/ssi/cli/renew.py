@@ -10,7 +10,7 @@ import argparse
 from pathlib import Path
 
 from ssi.cli.create import administering
-from ssi.cli.machines import find_up, reach
+from ssi.cli.machines import find_up, prefix_for_node
 from ssi.cli.output import print_line
 from ssi.cli.progress import reporting
 from ssi.common import wire
@@ -29,7 +29,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _renew_entry(kernel: str) -> None:
     machine = wire.load(Machine, wire.decode(Path(f"/proc/1/root{FILE}").read_bytes()))
     if device := table.read_rows()[machine.node].device:
-        with grub.opened(device) as directory:
+        with grub.grub_directory(device) as directory:
             grub.add_entry(machine, kernel, directory)
     else:
         netboot.add_files(machine, kernel)
@@ -46,7 +46,7 @@ def run(args: argparse.Namespace) -> int:
         with reporting() as report:
             for node in sorted(find_up([str(node) for node in table.read_rows()])):
                 report.step(f"renew node{node}'s boot entry")
-                call(*reach(node), "ssi", "renew", "--here", "--kernel", kernel)
+                call(*prefix_for_node(node), "ssi", "renew", "--here", "--kernel", kernel)
             report.step("renew ssi's programs in the root")
             root.renew_software()
     print_line(f"After `reboot` all nodes run this ssi and Linux {kernel}")

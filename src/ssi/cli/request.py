@@ -28,9 +28,9 @@ def cluster_option(parser: argparse.ArgumentParser) -> None:
 
 def list_nodes(place: ClusterPlace) -> set[int]:
     """Return the nodes of a cluster that run."""
-    from ssi.host.cluster.requests import Status  # noqa: PLC0415 - `ssi exec` rarely needs it
+    from ssi.host.cluster.requests import GetStatus  # noqa: PLC0415 - `ssi exec` rarely needs it
 
-    return set(asking.ask(place, Status()).running)
+    return set(asking.ask(place, GetStatus()).running)
 
 
 def require_node(place: ClusterPlace, node: int) -> None:

@@ -11,7 +11,7 @@ import argparse
 
 from ssi import api
 from ssi.cli.create import administering
-from ssi.cli.machines import reach, refuse_last_half
+from ssi.cli.machines import prefix_for_node, refuse_last_half
 from ssi.cli.output import finish_output, print_line
 from ssi.common.calling import call
 from ssi.common.errors import SsiError, UsageError
@@ -36,7 +36,7 @@ def _remove(node: int, *, gone: bool) -> None:
         raise UsageError(f"{table.TABLE} has no node{node}")
     refuse_last_half({node})
     if row.device and is_up:
-        call(*reach(node), "ssi", "rmnode", "--device", row.device)
+        call(*prefix_for_node(node), "ssi", "rmnode", "--device", row.device)
     elif row.device and not gone:
         # Two machines with one number would each take the other's boot for a death.
         raise SsiError(
@@ -57,7 +57,7 @@ def run(args: argparse.Namespace) -> int:
         if args.node:
             _remove(args.node, gone=args.gone)
         elif args.device:
-            with grub.opened(args.device) as directory:
+            with grub.grub_directory(args.device) as directory:
                 grub.remove_entry(directory)
         elif CHARTER.exists():
             raise UsageError("no node is named", hint="`ssi ls` lists the nodes")

@@ -23,7 +23,7 @@ from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.processes import list_ready
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.stopping import CLUSTER_S, stop_cluster
-from ssi.host.cluster.requests import Remove, Status
+from ssi.host.cluster.requests import GetStatus, Remove
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.far.placement import MAIN
 from ssi.host.syscalls import memfd_create
@@ -89,7 +89,7 @@ def _stop_nodes(
     place: ClusterPlace, nodes: Collection[int], timeout_s: float | None
 ) -> tuple[list[int], list[object]]:
     """Stop some nodes; return the nodes that had to be killed, and the ended processes."""
-    staying = (row for row in ask(place, Status()).nodes if row.node not in nodes)
+    staying = (row for row in ask(place, GetStatus()).nodes if row.node not in nodes)
     if all(row.host != MAIN for row in staying):
         raise SsiError(
             "no node on this host would be left to serve the root",

@@ -10,7 +10,7 @@ from ssi.cli.request import cluster_option
 from ssi.common.nodes import parse_node
 from ssi.common.textfile import make_printable
 from ssi.host.cluster.client.asking import ask
-from ssi.host.cluster.requests import Tasks
+from ssi.host.cluster.requests import GetStacks
 from ssi.host.cluster.spec import choose_running
 
 
@@ -21,6 +21,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the stacks."""
-    for line in ask(choose_running(args.cluster), Tasks(args.node)).text.splitlines():
+    for line in ask(choose_running(args.cluster), GetStacks(args.node)).text.splitlines():
         print_line(make_printable(line))
     return 0

@@ -79,7 +79,7 @@ def _listen(address: str, port: int) -> socket.socket:
 
 def run(args: argparse.Namespace) -> int:
     """Serve until Ctrl-C."""
-    from ssi.web.server import Site, make_server  # noqa: PLC0415 - `ssi -h` need not load uvicorn
+    from ssi.web.server import Website, make_server  # noqa: PLC0415 - `ssi -h` need not load uvicorn
 
     if not args.cert and (args.key or not args.listen.is_loopback):
         raise UsageError("TLS is needed: give --cert and --key", hint=MAKE_CERT)
@@ -89,7 +89,7 @@ def run(args: argparse.Namespace) -> int:
     else:
         token = secrets.token_urlsafe(24)
         door, fragment = Door(token, "token"), f"#{token}"
-    server = make_server(Site(access, door), args.cert, args.key)
+    server = make_server(Website(access, door), args.cert, args.key)
     with _listen(str(args.listen), args.port) as listener:
         host = socket.gethostname() if args.listen.is_unspecified else str(args.listen)
         host = f"[{host}]" if is_ipv6(host) else host

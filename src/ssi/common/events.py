@@ -10,7 +10,7 @@ from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Natural, Record
 
 
-class Kind(enum.StrEnum):
+class EventKind(enum.StrEnum):
     """The kinds of events."""
 
     NODEUP = "nodeup"
@@ -25,7 +25,7 @@ class Event(Record):
     number: Natural
     time: float
     view: Natural
-    kind: Kind
+    kind: EventKind
     node: NodeNumber
     text: str
     former: Natural = 0

@@ -154,7 +154,7 @@ def encode_number(kind: Reply | Given, number: int) -> bytes:
     return encode_frame(kind, LENGTH.pack(number))
 
 
-def parse_number(data: bytes) -> int:
+def parse_frame_number(data: bytes) -> int:
     """Return the number in a frame, or raise ProtocolError."""
     if len(data) != LENGTH.size:
         raise ProtocolError(f"{len(data)} bytes for a number")

@@ -132,7 +132,7 @@ class StreamMark(Tagged, kind="streams"):
     mark: str
 
 
-class Reply(Tagged, kind="reply"):
+class OrderReply(Tagged, kind="reply"):
     """The result of the host's order with this serial number, or the reason for its failure."""
 
     serial: int

@@ -30,7 +30,7 @@ class Usage(Record):
     """Whether the root waits for the recovery of a dead node's locks and journal."""
 
 
-class Node(Record):
+class NodeSample(Record):
     """A node of the view; a node that is dead or does not answer has no usage."""
 
     node: NodeNumber
@@ -72,6 +72,6 @@ class Sample(Record):
 
     view: Natural = 0
     init_node: Natural = 0
-    nodes: Sequence[Node] = ()
+    nodes: Sequence[NodeSample] = ()
     processes: Sequence[Process] = ()
     services: Sequence[Service] = ()

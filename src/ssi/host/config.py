@@ -60,10 +60,10 @@ def read_config(path: Path | None = None) -> Config:
         return Config()
     except OSError as error:
         raise SsiError(f"{path} cannot be read: {error.strerror}") from error
-    return parse_config(text, path)
+    return parse_user_config(text, path)
 
 
-def parse_config(text: str, path: Path) -> Config:
+def parse_user_config(text: str, path: Path) -> Config:
     """Return the settings in `text`, or raise UsageError that names the line of `path`."""
     values: dict[str, Any] = {}
     notes: list[str] = []

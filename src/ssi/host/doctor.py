@@ -43,7 +43,7 @@ FILES = 1024
 SUBORDINATE_IDS = 65536
 
 
-class State(enum.StrEnum):
+class Fulfillment(enum.StrEnum):
     """How a requirement is met."""
 
     OK = "ok"
@@ -56,16 +56,16 @@ class Check(Value):
 
     name: str
     need: str
-    state: State
+    state: Fulfillment
     found: str
     remedy: str = ""
 
 
 def _check(name: str, need: Need, trouble: str | None, found: str, remedy: str) -> Check:
     if trouble is None:
-        return Check(name, need.value, State.OK, found)
+        return Check(name, need.value, Fulfillment.OK, found)
     required = need in {Need.RUN, Need.BUILD}
-    state = State.MISSING if required else State.OPTIONAL
+    state = Fulfillment.MISSING if required else Fulfillment.OPTIONAL
     return Check(name, need.value, state, trouble, remedy)
 
 
@@ -77,8 +77,8 @@ def examine_host(*, shipped: bool = False) -> Iterator[Check]:
     yield _check_socket_paths()
     packages = map(_check_package, read_packages(shipped=shipped))
     for check in *packages, *_check_namespaces(), _check_mirror():
-        is_spared = shipped and check.state is State.MISSING
-        yield dataclasses.replace(check, state=State.OPTIONAL) if is_spared else check
+        is_spared = shipped and check.state is Fulfillment.MISSING
+        yield dataclasses.replace(check, state=Fulfillment.OPTIONAL) if is_spared else check
 
 
 def _check_library() -> Check:

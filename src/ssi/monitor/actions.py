@@ -16,7 +16,7 @@ TIMEOUT_S = 120.0
 SLOW = "50ms"
 
 
-class Verb(enum.StrEnum):
+class ActionKind(enum.StrEnum):
     """The kinds of actions."""
 
     SIGNAL = "signal"
@@ -34,14 +34,20 @@ class Verb(enum.StrEnum):
 class Action(Record):
     """`word` is the user's text for a node or a signal."""
 
-    verb: Verb
+    verb: ActionKind
     word: str = ""
     pid: Natural = 0
 
 
 async def perform(access: Access, action: Action) -> str:
     """Return the result in words for the user; raises SsiError."""
-    is_of_process = action.verb in {Verb.SIGNAL, Verb.MOVE, Verb.PIN, Verb.UNPIN, Verb.WHY}
+    is_of_process = action.verb in {
+        ActionKind.SIGNAL,
+        ActionKind.MOVE,
+        ActionKind.PIN,
+        ActionKind.UNPIN,
+        ActionKind.WHY,
+    }
     try:
         async with asyncio.timeout(TIMEOUT_S):
             return await (_act_on_process if is_of_process else _act_on_nodes)(access, action)
@@ -54,19 +60,19 @@ async def _act_on_process(access: Access, action: Action) -> str:
         raise UsageError("no process is selected")
     pid = str(action.pid)
     match action.verb:
-        case Verb.SIGNAL:
+        case ActionKind.SIGNAL:
             number = parse_signal(action.word)
             await access.ask("kill", "-s", str(int(number)), pid)
             return f"Process {pid} got signal {action.word.upper()}."
-        case Verb.MOVE:
+        case ActionKind.MOVE:
             node = parse_node(action.word)
             await access.ask("migrate", str(node), pid)
             return f"Process {pid} runs on node{node}."
-        case Verb.WHY:
+        case ActionKind.WHY:
             return await _explain(access, pid)
         case verb:
             await access.ask("migrate", f"--{verb}", pid)
-            return f"Process {pid} is {'pinned' if verb is Verb.PIN else 'unpinned'}."
+            return f"Process {pid} is {'pinned' if verb is ActionKind.PIN else 'unpinned'}."
 
 
 async def _explain(access: Access, pid: str) -> str:
@@ -83,19 +89,19 @@ async def _explain(access: Access, pid: str) -> str:
 
 
 async def _act_on_nodes(access: Access, action: Action) -> str:
-    if action.verb is Verb.HEAL:
+    if action.verb is ActionKind.HEAL:
         await access.control("net", "heal")
         await access.control("fault", "heal")
         return "The network has no faults."
     node = parse_node(action.word)
     match action.verb:
-        case Verb.ADD:
+        case ActionKind.ADD:
             await access.control("add", str(node))
             return f"node{node} is up."
-        case Verb.CRASH:
+        case ActionKind.CRASH:
             await access.control("rm", str(node))
             return f"node{node} has crashed."
-        case Verb.CUT:
+        case ActionKind.CUT:
             await access.control("net", "partition", str(node))
             return f"node{node} is cut off, and one side will be fenced. Heal before the next boot."
         case _:

@@ -10,10 +10,10 @@ import itertools
 from collections.abc import Callable, Iterator, Sequence
 
 from ssi.common.nodes import FEW, fold_nodes
-from ssi.common.samples import Node, Process, Usage
+from ssi.common.samples import NodeSample, Process, Usage
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Value
-from ssi.monitor.picture import Contact, Picture
+from ssi.monitor.picture import Freshness, Picture
 
 
 class SortColumn(enum.StrEnum):
@@ -36,7 +36,7 @@ _KEYS: dict[SortColumn, Callable[[Process], tuple[int | str, int]]] = {
 
 
 @dataclasses.dataclass(slots=True)
-class Choice:
+class ProcessChoice:
     """The user's choice of processes."""
 
     order: SortColumn = SortColumn.CPU
@@ -86,11 +86,11 @@ def render_bytes(count: float) -> str:
 
 def summarize(picture: Picture) -> str:
     """Return the state of the cluster in a line."""
-    if picture.contact is Contact.ENDED:
+    if picture.contact is Freshness.ENDED:
         return picture.trouble
     if picture.host and picture.host.paused:
         return picture.host.paused
-    if picture.contact is Contact.WAITING:
+    if picture.contact is Freshness.WAITING:
         return f"not current: {make_printable(picture.trouble)}"
     up, count = len(picture.members), len(picture.sample.processes)
     free = picture.history.points[-1].free if picture.history.points else 0
@@ -116,10 +116,10 @@ def explain_recovery(picture: Picture) -> str:
     return "Recovering the root's locks: files may have to wait" if is_recovering else ""
 
 
-def list_nodes(picture: Picture) -> Iterator[NodeRow]:
+def list_shown_nodes(picture: Picture) -> Iterator[NodeRow]:
     """Yield the nodes of the view, and the nodes that boot."""
     host = picture.host
-    nodes = {number: Node(number, "NEVERUP") for number in (host.phases if host else ())}
+    nodes = {number: NodeSample(number, "NEVERUP") for number in (host.phases if host else ())}
     nodes |= {node.node: node for node in picture.sample.nodes}
     for number, node in sorted(nodes.items()):
         state = _name_state(node, host.phases.get(number, "") if host else None)
@@ -149,11 +149,11 @@ def group_nodes(rows: Sequence[NodeRow]) -> list[NodeGroup]:
 
 def find_absent(picture: Picture) -> int:
     """Return the lowest number of a node that does not run."""
-    running = {row.node for row in list_nodes(picture) if row.state != "down"}
+    running = {row.node for row in list_shown_nodes(picture) if row.state != "down"}
     return next(node for node in itertools.count(1) if node not in running)
 
 
-def _name_state(node: Node, phase: str | None) -> str:
+def _name_state(node: NodeSample, phase: str | None) -> str:
     """Name a node's state; `phase` is None in a node, and empty if the host runs no such kernel."""
     if phase == "":
         return "down"
@@ -164,7 +164,7 @@ def _name_state(node: Node, phase: str | None) -> str:
     return "booting" if phase or node.state == "COMINGUP" else "down"
 
 
-def list_processes(picture: Picture, choice: Choice) -> list[ProcessRow]:
+def choose_processes(picture: Picture, choice: ProcessChoice) -> list[ProcessRow]:
     """Return the chosen processes in their order."""
     words = choice.search.lower().split()
 

@@ -30,7 +30,7 @@ AGAIN_S = 1.0
 REMEMBERED = 200
 
 
-class Contact(enum.StrEnum):
+class Freshness(enum.StrEnum):
     """How current the picture is."""
 
     WAITING = "waiting"
@@ -43,7 +43,7 @@ class Picture:
 
     def __init__(self, access: Access, *, samples: bool = True) -> None:
         self.access = access
-        self.contact = Contact.WAITING
+        self.contact = Freshness.WAITING
         self.trouble = "connecting"
         """The reason why the contact is not LIVE."""
         self.sample = Sample()
@@ -87,11 +87,11 @@ class Picture:
                 await self._read_feed(turn)
             except ClusterEnded as error:
                 self.sample = Sample()
-                self._set_contact(Contact.ENDED, str(error))
+                self._set_contact(Freshness.ENDED, str(error))
             except SsiError as error:
-                self._set_contact(Contact.WAITING, str(error))
+                self._set_contact(Freshness.WAITING, str(error))
             except TimeoutError:
-                self._set_contact(Contact.WAITING, "the cluster does not answer")
+                self._set_contact(Freshness.WAITING, "the cluster does not answer")
             await asyncio.sleep(AGAIN_S)
 
     async def _read_feed(self, turn: int) -> None:
@@ -118,9 +118,9 @@ class Picture:
         if "sample" in line:
             self.sample = wire.get(line, "sample", Sample)
             self.history.add(time.time(), self.sample)
-        self._set_contact(Contact.LIVE, "")
+        self._set_contact(Freshness.LIVE, "")
 
-    def _set_contact(self, contact: Contact, trouble: str) -> None:
+    def _set_contact(self, contact: Freshness, trouble: str) -> None:
         self.contact, self.trouble = contact, trouble
         self.changes.notify()
 

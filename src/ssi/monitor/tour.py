@@ -7,16 +7,16 @@ import dataclasses
 from collections.abc import Callable
 from typing import Annotated
 
-from ssi.common.events import Kind
+from ssi.common.events import EventKind
 from ssi.common.samples import Process
 from ssi.common.wire import Natural, Value
-from ssi.monitor.picture import Contact, Picture
+from ssi.monitor.picture import Freshness, Picture
 
 Check = Callable[[Picture, int], object]
 """Returns whether a step is done, given the last event before the step."""
 
 
-class Step(Value):
+class TourStep(Value):
     """In the texts, {other} is a node that does not run the commands."""
 
     title: str
@@ -44,14 +44,14 @@ def _is_gone(program: str) -> Check:
     return lambda picture, _: not _find(picture, program)
 
 
-def _happened(kind: Kind) -> Check:
+def _happened(kind: EventKind) -> Check:
     return lambda picture, since: any(
         event.kind is kind and event.number > since for event in picture.events
     )
 
 
 STEPS = (
-    Step(
+    TourStep(
         "Several kernels",
         "The tour needs two nodes or more.",
         "add",
@@ -60,7 +60,7 @@ STEPS = (
         "members, the view.",
         lambda picture, _: len(picture.members) > 1,
     ),
-    Step(
+    TourStep(
         "One root",
         "Write a file on one node, and read the file on another.",
         "run",
@@ -69,7 +69,7 @@ STEPS = (
         "home, where the shell started it.",
         _runs_away("tail"),
     ),
-    Step(
+    TourStep(
         "One process space",
         "End tail with a signal.",
         "signal",
@@ -78,7 +78,7 @@ STEPS = (
         "ordinary child end.",
         _is_gone("tail"),
     ),
-    Step(
+    TourStep(
         "A FIFO between nodes",
         "Write into a FIFO here, and read the FIFO on another node.",
         "run",
@@ -87,7 +87,7 @@ STEPS = (
         "sockets and queues connect nodes in the same way.",
         _runs_away("cat"),
     ),
-    Step(
+    TourStep(
         "Work spreads",
         "Start three busy programs below bash-ll.",
         "run",
@@ -96,7 +96,7 @@ STEPS = (
         "programs end after 15 seconds.",
         lambda picture, _: len({one.node for one in _find(picture, "md5sum")}) > 1,
     ),
-    Step(
+    TourStep(
         "A program at work",
         "Start dbdemo, which prints its node and a record each second.",
         "run",
@@ -104,7 +104,7 @@ STEPS = (
         "dbdemo keeps one node busy, and has a file open. Leave dbdemo running.",
         lambda picture, _: _find(picture, "dbdemo"),
     ),
-    Step(
+    TourStep(
         "A process moves",
         "Move dbdemo to node{other}.",
         "move",
@@ -113,7 +113,7 @@ STEPS = (
         "the output are the same.",
         _runs_away("dbdemo"),
     ),
-    Step(
+    TourStep(
         "A process stays",
         "Pin dbdemo, then ask why dbdemo cannot move.",
         "pin",
@@ -121,23 +121,23 @@ STEPS = (
         "Neither migrate nor the load leveller moves a pinned process.",
         lambda picture, _: any(one.pinned for one in _find(picture, "dbdemo")),
     ),
-    Step(
+    TourStep(
         "A node dies",
         "Crash the node that runs dbdemo.",
         "crash",
         "",
         "The other nodes waited until the death was confirmed, and went on in a new view. Only "
         "the processes of the dead node ended.",
-        _happened(Kind.NODEDOWN),
+        _happened(EventKind.NODEDOWN),
     ),
-    Step(
+    TourStep(
         "A node comes back",
         "Boot the node again.",
         "add",
         "",
         "The node mounted the root and joined the next view. The tour ends here; docs/guide/ "
         "has more.",
-        _happened(Kind.NODEUP),
+        _happened(EventKind.NODEUP),
     ),
 )
 
@@ -166,7 +166,7 @@ class Tour:
     def show(self, picture: Picture) -> Page:
         """Return the present step; a step that was done stays done."""
         step = STEPS[self.step]
-        self.done |= picture.contact is Contact.LIVE and bool(step.is_done(picture, self.since))
+        self.done |= picture.contact is Freshness.LIVE and bool(step.is_done(picture, self.since))
         others = [node for node in picture.members if node != picture.own_node]
         task, command = (
             text.format(other=min(others, default=2)) for text in (step.task, step.command)

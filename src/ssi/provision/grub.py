@@ -67,7 +67,7 @@ def remove_entry(directory: Path = DIRECTORY) -> None:
 
 
 @contextlib.contextmanager
-def opened(device: str) -> Iterator[Path]:
+def grub_directory(device: str) -> Iterator[Path]:
     """Yield GRUB's directory on the own disk of a machine that runs as a node."""
     with disks.mounted(device) as top:
         yield top / "grub" if (top / "grub").is_dir() else top / "boot/grub"

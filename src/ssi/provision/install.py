@@ -18,7 +18,7 @@ from ssi.host.build.options import Report
 from ssi.host.paths import CHARTER
 from ssi.provision import disks, grub, invitation, san, system
 from ssi.provision.root import check_space, make_root
-from ssi.provision.table import Row
+from ssi.provision.table import MachineRow
 
 
 class InstallOptions(Value):
@@ -90,7 +90,7 @@ class Installer:
         shared = disks.make_shared(disk, watchdog_s) if disk else None
         charter = make_charter(network, token_ms, shared, mtu)
         machine = self._describe(charter, 1)
-        row = Row(1, charter.address_of(1), self._mac, self._device)
+        row = MachineRow(1, charter.address_of(1), self._mac, self._device)
         with (
             contextlib.nullcontext(shared.root) if shared else disks.mirrored(machine.half) as root
         ):
@@ -101,12 +101,12 @@ class Installer:
         """Make the invited node."""
         node, name = invited.node, self._options.interconnect
 
-        def apply(charter: Charter) -> Row:
+        def apply(charter: Charter) -> MachineRow:
             self._check(node, shared=bool(charter.disk))
             # A machine that booted before `ssi create` may not know the disk's partitions yet.
             if charter.disk and (root := Path(charter.disk.root)).exists():
                 san.check_boot(root)
-            return Row(node, charter.address_of(node), self._mac, self._device)
+            return MachineRow(node, charter.address_of(node), self._mac, self._device)
 
         self._report.step("fetch the cluster's keys")
         address = f"{invited.host.network[node]}/{invited.host.network.prefixlen}"

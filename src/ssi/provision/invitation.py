@@ -79,11 +79,11 @@ async def _welcome(line: Line, charter: Charter, node: int) -> None:
     if not (message := await line.receive()):
         raise SsiError("a machine has used the invitation, and has not joined", hint="invite again")
     mac, device = (wire.get_text(message, key) for key in ("mac", "device"))
-    table.replace_row(node, table.Row(node, charter.address_of(node), mac, device))
+    table.replace_row(node, table.MachineRow(node, charter.address_of(node), mac, device))
     await line.send({"listed": True})
 
 
-async def accept(invitation: Invitation, apply: Callable[[Charter], table.Row]) -> Charter:
+async def accept(invitation: Invitation, apply: Callable[[Charter], table.MachineRow]) -> Charter:
     """Return the charter, once the cluster has listed the row that `apply` returns."""
     try:
         async with asyncio.timeout(ANSWER_S):

@@ -96,7 +96,7 @@ def _add_software(root: Path) -> None:
         syslog.symlink_to("cluster/syslog")
 
 
-def make_root(device: str, charter: Charter, first: table.Row, report: Report) -> None:
+def make_root(device: str, charter: Charter, first: table.MachineRow, report: Report) -> None:
     """Make the file system on `device`, and fill it."""
     report.step("copy this system to the cluster's root")
     call("mkfs.gfs2", "-qOK", "-p", "lock_dlm", "-t", "ssi:root", "-j2", f"-J{JOURNAL_MIB}", device)

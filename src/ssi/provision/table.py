@@ -18,7 +18,7 @@ TABLE = Path("/etc/clustertab")
 HEAD = "# Node\tIP\tMAC\tBootProt (P: PXE, D: own disk)\tInitnode\tBootdevice\n"
 
 
-class Row(wire.Value):
+class MachineRow(wire.Value):
     """A machine; a machine without a boot device boots over the network."""
 
     node: int
@@ -38,21 +38,21 @@ def parse_mac(text: str) -> str:
     return text.lower()
 
 
-def _parse_row(line: str) -> Row | None:
+def _parse_row(line: str) -> MachineRow | None:
     match line.partition("#")[0].split():
         case []:
             return None
         case [node, address, mac, _, _, *device] if len(device) < 2:
-            return Row(parse_node(node), address, parse_mac(mac), *device)
+            return MachineRow(parse_node(node), address, parse_mac(mac), *device)
     raise SsiError(f"{TABLE}: {line!r} has not five or six fields")
 
 
-def read_rows(path: Path = TABLE) -> dict[int, Row]:
+def read_rows(path: Path = TABLE) -> dict[int, MachineRow]:
     """Return the machines by their numbers."""
     return {row.node: row for row in map(_parse_row, split_lines(read_text(path))) if row}
 
 
-def replace_row(node: int, row: Row | None, path: Path = TABLE) -> None:
+def replace_row(node: int, row: MachineRow | None, path: Path = TABLE) -> None:
     """Set or remove one machine's line; the other lines stay as they are."""
     lines = split_lines(read_text(path).rstrip("\n"))
     others = [line for line in lines if not (old := _parse_row(line)) or old.node != node]

@@ -22,7 +22,7 @@ from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.client.asking import Conversation, reach_running
 from ssi.host.cluster.client.job import Job, render_tail
 from ssi.host.cluster.faults import parse_fault
-from ssi.host.cluster.requests import A, Answered, Disown, Fault, Remove, Status
+from ssi.host.cluster.requests import A, Answered, Disown, Fault, GetStatus, Remove
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.host.paths import TOP, name_directories, using_directories
 from ssi.testing.errors import check_status, failing_as
@@ -215,7 +215,7 @@ class Cluster:
 
     def status(self) -> dict[int, dict[str, Any]]:
         """Return the nodes that run, by their numbers, as `ssi ls --json` describes them."""
-        return {row.node: dataclasses.asdict(row) for row in self._ask(Status()).nodes}
+        return {row.node: dataclasses.asdict(row) for row in self._ask(GetStatus()).nodes}
 
     def crash(self, *nodes: Node | int) -> None:
         """Cut the power of these nodes at once. The cluster may be left without any node."""

@@ -16,8 +16,8 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.tools import SHELL
 from ssi.common.wire import Value
 from ssi.monitor.access import Access
-from ssi.monitor.actions import Action, Verb, perform
-from ssi.monitor.listing import Choice, SortColumn, find_absent
+from ssi.monitor.actions import Action, ActionKind, perform
+from ssi.monitor.listing import ProcessChoice, SortColumn, find_absent
 from ssi.monitor.picture import Picture
 from ssi.monitor.services import list_services
 from ssi.monitor.tour import STEPS, Tour
@@ -48,7 +48,7 @@ class App:
         self._picture = Picture(access)
         self._screen = Screen()
         self._picture.on_event = lambda event: self._screen.recent.append(str(event))
-        self._choice = Choice()
+        self._choice = ProcessChoice()
         self._tour = Tour() if tour else None
         self._panel = ""
         """The panel that covers the tour's."""
@@ -62,10 +62,10 @@ class App:
             "t": self._toggle_tree,
             "/": self._filter,
             "N": self._turn_nodes,
-            "m": partial(self._act, Verb.MOVE, "Move process {} to node:"),
-            "k": partial(self._act, Verb.SIGNAL, "Signal for process {} [TERM]:", "TERM"),
-            "c": partial(self._act, Verb.CRASH, "Crash node:"),
-            "w": partial(self._act, Verb.WHY),
+            "m": partial(self._act, ActionKind.MOVE, "Move process {} to node:"),
+            "k": partial(self._act, ActionKind.SIGNAL, "Signal for process {} [TERM]:", "TERM"),
+            "c": partial(self._act, ActionKind.CRASH, "Crash node:"),
+            "w": partial(self._act, ActionKind.WHY),
             "p": self._pin,
             "a": self._add,
             "r": self._run,
@@ -132,7 +132,7 @@ class App:
                 return texts.render_services(list_services(self._picture), rows // 3)
             case "graphs":
                 return texts.render_graphs(list(self._picture.history.points), columns)
-        return texts.render_page(self._tour.show(self._picture)) if self._tour else ""
+        return texts.render_tour_step(self._tour.show(self._picture)) if self._tour else ""
 
     # -- keys ------------------------------------------------------------------------------------
 
@@ -187,7 +187,7 @@ class App:
 
     # -- actions ---------------------------------------------------------------------------------
 
-    def _act(self, verb: Verb, prompt: str = "", default: str = "") -> None:
+    def _act(self, verb: ActionKind, prompt: str = "", default: str = "") -> None:
         """Act on the process that is selected now, after a question if there is a `prompt`."""
         pid = self._screen.selected.pid if self._screen.selected else 0
         self._screen.has_chosen = True
@@ -205,11 +205,11 @@ class App:
 
     def _pin(self) -> None:
         selected = self._screen.selected
-        self._act(Verb.UNPIN if selected and selected.pinned else Verb.PIN)
+        self._act(ActionKind.UNPIN if selected and selected.pinned else ActionKind.PIN)
 
     def _add(self) -> None:
         node = find_absent(self._picture)
-        self._act(Verb.ADD, f"Add node [{node}]:", str(node))
+        self._act(ActionKind.ADD, f"Add node [{node}]:", str(node))
 
     def _run(self) -> None:
         rest = b""

@@ -11,13 +11,13 @@ import urwid
 from ssi.common.samples import Process
 from ssi.common.textfile import make_printable
 from ssi.monitor.listing import (
-    Choice,
     NodeRow,
+    ProcessChoice,
     ProcessRow,
+    choose_processes,
     explain_recovery,
     group_nodes,
-    list_nodes,
-    list_processes,
+    list_shown_nodes,
     summarize,
 )
 from ssi.monitor.picture import Picture
@@ -80,14 +80,14 @@ class Screen:
         """The process on which keys act."""
         return self._lines[self._lines.focus].process if self._lines else None
 
-    def show(self, picture: Picture, choice: Choice, panel: Markup, rows: int) -> None:
+    def show(self, picture: Picture, choice: ProcessChoice, panel: Markup, rows: int) -> None:
         """Show the picture in a terminal of so many rows."""
         faults = picture.host.faults if picture.host else ()
         lines = f"{picture.access.name}: {summarize(picture)}", explain_recovery(picture)
         self._title.show("\n".join(filter(None, (*lines, "; ".join(faults)[:MAX_MESSAGE]))))
-        self._show_nodes(list(list_nodes(picture)), max(1, rows // 4))
+        self._show_nodes(list(list_shown_nodes(picture)), max(1, rows // 4))
         self._heads.show(texts.render_heads(choice))
-        self._show_processes(list_processes(picture, choice))
+        self._show_processes(choose_processes(picture, choice))
         self._panel.show(panel)
         recent = list(self.recent)[-max(1, rows // 6) :]
         self._recent.show([("head", "EVENTS"), *(f"\n{make_printable(one)}" for one in recent)])

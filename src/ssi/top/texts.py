@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ssi.monitor.history import Point
-from ssi.monitor.listing import Choice, NodeGroup, NodeRow, ProcessRow, render_bytes
+from ssi.monitor.listing import NodeGroup, NodeRow, ProcessChoice, ProcessRow, render_bytes
 from ssi.monitor.services import ServiceRow
 from ssi.monitor.tour import Page
 
@@ -98,7 +98,7 @@ def _render_tile(row: NodeRow) -> Markup:
     return "bad", row.state[0].upper()
 
 
-def render_heads(choice: Choice) -> Markup:
+def render_heads(choice: ProcessChoice) -> Markup:
     """Return the heads of the processes' columns; * marks the column that sorts."""
     names = "PID", "NODE", "HOME", "USER", "S", "CPU", "MEMORY", "COMMAND"
     marked = [f"{name}*" if name == choice.order.upper() else name for name in names]
@@ -123,7 +123,7 @@ def render_process(row: ProcessRow) -> Markup:
     return "away" if one.node != one.home else None, line
 
 
-def render_page(page: Page) -> Markup:
+def render_tour_step(page: Page) -> Markup:
     """Return a step of the tour."""
     title = "head", f"{page.title}   (n next, b back, T end)\n"
     if page.lesson:

@@ -14,7 +14,7 @@ from ssi.common import wire
 from ssi.common.wire import Message
 
 
-class Channel:
+class PageChannel:
     """The server's end. Methods raise WebSocketDisconnect when the page has gone."""
 
     def __init__(self, socket: WebSocket) -> None:

@@ -10,13 +10,13 @@ from ssi.common.wire import Message
 from ssi.host.cluster.client.access import HostAccess
 from ssi.host.cluster.history import ClusterLogs
 from ssi.host.racing import race
-from ssi.web.channel import Channel
+from ssi.web.channel import PageChannel
 
 MAX_LINES = 1000
 POLL_S = 1.0
 
 
-async def serve_logs(access: HostAccess, channel: Channel, _: Message) -> None:
+async def serve_logs(access: HostAccess, channel: PageChannel, _: Message) -> None:
     """Send the last lines, and then new lines, until the page goes."""
 
     async def send_lines(history: ClusterLogs) -> None:

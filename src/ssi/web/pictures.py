@@ -11,19 +11,19 @@ from ssi.common.wire import Message
 from ssi.host.cluster.client.access import HostAccess
 from ssi.host.racing import race
 from ssi.monitor.listing import (
-    Choice,
+    ProcessChoice,
     ProcessRow,
+    choose_processes,
     explain_recovery,
     find_absent,
     group_nodes,
-    list_nodes,
-    list_processes,
+    list_shown_nodes,
     summarize,
 )
-from ssi.monitor.picture import Contact, Picture
+from ssi.monitor.picture import Freshness, Picture
 from ssi.monitor.services import list_services
 from ssi.monitor.tour import Tour
-from ssi.web.channel import Channel
+from ssi.web.channel import PageChannel
 
 ALIVE_S = 4.0
 
@@ -45,14 +45,14 @@ def _list_for_cards(rows: Sequence[ProcessRow]) -> Iterator[ProcessRow]:
 class _Viewer:
     """One page's picture and options."""
 
-    def __init__(self, channel: Channel, picture: Picture, options: Message) -> None:
+    def __init__(self, channel: PageChannel, picture: Picture, options: Message) -> None:
         self._channel = channel
         self._picture = picture
         self._sent: Message = {}
         self._take(options)
 
     def _take(self, options: Message) -> None:
-        self._choice: Choice = wire.get(options, "choice", Choice)
+        self._choice: ProcessChoice = wire.get(options, "choice", ProcessChoice)
         self._tour: Tour | None = wire.get(options, "tour", Tour | None)
 
     async def listen(self) -> None:
@@ -64,7 +64,7 @@ class _Viewer:
         """Send the parts that have changed; an empty message shows that the server lives."""
         changes = self._picture.changes
         # A page that wakes up keeps its old picture until the new picture arrives.
-        await changes.wait_within(ALIVE_S, lambda: self._picture.contact is not Contact.WAITING)
+        await changes.wait_within(ALIVE_S, lambda: self._picture.contact is not Freshness.WAITING)
         while True:
             sent, now = self._sent, self._describe()
             self._sent = now
@@ -75,7 +75,7 @@ class _Viewer:
 
     def _describe(self) -> Message:
         picture = self._picture
-        rows, nodes = list_processes(picture, self._choice), list(list_nodes(picture))
+        rows, nodes = choose_processes(picture, self._choice), list(list_shown_nodes(picture))
         return {
             "name": picture.access.name,
             "contact": picture.contact,
@@ -96,7 +96,7 @@ class _Viewer:
         }
 
 
-async def serve_picture(access: HostAccess, channel: Channel, options: Message) -> None:
+async def serve_picture(access: HostAccess, channel: PageChannel, options: Message) -> None:
     """Keep a page current until the page goes."""
     picture = Picture(access)
     viewer = _Viewer(channel, picture, options)

@@ -20,7 +20,7 @@ from ssi.common.errors import Denied, ProtocolError, SsiError
 from ssi.common.wire import Message
 from ssi.host.cluster.client.access import HostAccess
 from ssi.monitor.actions import Action, perform
-from ssi.web.channel import Channel
+from ssi.web.channel import PageChannel
 from ssi.web.door import Door
 from ssi.web.logs import serve_logs
 from ssi.web.pictures import serve_picture
@@ -52,7 +52,7 @@ ASLEEP_S = 3600.0
 """A shell outlives a browser that does not answer for so long."""
 
 
-class Site:
+class Website:
     """The routes of one cluster."""
 
     def __init__(self, access: HostAccess, door: Door) -> None:
@@ -75,7 +75,7 @@ class Site:
 
     async def _open_channel(self, websocket: WebSocket) -> None:
         await websocket.accept()
-        channel = Channel(websocket)
+        channel = PageChannel(websocket)
         with contextlib.suppress(WebSocketDisconnect, TimeoutError):
             try:
                 async with asyncio.timeout(HELLO_S):
@@ -110,7 +110,7 @@ async def _read_body(request: Request) -> Message:
     return wire.decode(body)
 
 
-def make_server(site: Site, cert: Path | None, key: Path | None) -> uvicorn.Server:
+def make_server(site: Website, cert: Path | None, key: Path | None) -> uvicorn.Server:
     """Return the server, with TLS if there is a `cert`; raises SsiError."""
     if not (STATIC / "xterm").is_dir():
         raise SsiError("this copy of ssi lacks xterm.js", hint="run `make setup`, or install again")

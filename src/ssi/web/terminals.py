@@ -16,14 +16,14 @@ from ssi.host.cluster.client.asking import SupervisorEnded, connect
 from ssi.host.cluster.client.attach import ConsoleSession
 from ssi.host.cluster.client.running import running
 from ssi.host.racing import race
-from ssi.web.channel import Channel
+from ssi.web.channel import PageChannel
 
 SHELL = (*tools.SHELL, "-i")
 """No login shell: the first login of root asks for a new password."""
 
 
 async def _listen(
-    channel: Channel, type_: Callable[[bytes], None], resize: Callable[[int, int], None]
+    channel: PageChannel, type_: Callable[[bytes], None], resize: Callable[[int, int], None]
 ) -> None:
     while True:
         message = await channel.receive()
@@ -34,7 +34,7 @@ async def _listen(
             resize(size.rows, size.columns)
 
 
-async def serve_shell(access: HostAccess, channel: Channel, options: Message) -> None:
+async def serve_shell(access: HostAccess, channel: PageChannel, options: Message) -> None:
     """Run a shell until the shell ends or the page goes."""
     node = wire.get_int(options, "node", 1, MAX_NODE)
     size = wire.load(ConsoleSize, options)
@@ -48,7 +48,7 @@ async def serve_shell(access: HostAccess, channel: Channel, options: Message) ->
         await race(show(), _listen(channel, shell.execution.write, shell.execution.resize))
 
 
-async def serve_console(access: HostAccess, channel: Channel, options: Message) -> None:
+async def serve_console(access: HostAccess, channel: PageChannel, options: Message) -> None:
     """Attach to a console until the node ends or the page goes."""
     node = wire.get_int(options, "node", 1, MAX_NODE)
     size = wire.load(ConsoleSize, options)

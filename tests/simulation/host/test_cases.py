@@ -14,7 +14,7 @@ from ssi.common import wire
 from ssi.common.hostmessages import Fence, FenceRecorded, Log
 from ssi.common.nodes import FEW
 from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
-from ssi.host.cluster.requests import Add, Remove, Start, Status, Stop
+from ssi.host.cluster.requests import Add, GetStatus, Remove, Start, Stop
 from ssi.host.cluster.supervisor.chores import keep_running
 from ssi.host.cluster.supervisor.decisions.fencing import GRACE_TOKENS, RECORD_S
 from ssi.host.cluster.supervisor.decisions.member import Stage
@@ -44,7 +44,7 @@ async def start(world, count, hosts=None):
 
 
 async def list_losses(world):
-    return {loss.node: loss.why for loss in (await world.do(Status())).lost}
+    return {loss.node: loss.why for loss in (await world.do(GetStatus())).lost}
 
 
 async def wait_stage(world, node, stage):
@@ -213,7 +213,7 @@ async def test_a_founder_that_dies_has_a_successor(world):
     await world.split([1], [2, 3])
     adding = world.ask(Add([2, 3]))
     await asyncio.sleep(30)
-    rows = (await world.do(Status())).nodes
+    rows = (await world.do(GetStatus())).nodes
     assert [(row.state, row.ring) for row in rows[1:]] == [("ring", [2, 3])] * 2
     await world.do(Remove([1]))
     assert (await adding).nodes == [2, 3]
@@ -412,7 +412,7 @@ async def test_the_client_reads_each_answer_as_it_was_sent(world):
     await check(Start([1, 2, 3], FAR))
     crash(world.latest[2])
     await world.wait_whole(1, 3)
-    await check(Status())
+    await check(GetStatus())
     await check(Remove([3]))
     await check(Stop())
 

@@ -14,7 +14,7 @@ from ssi.common import totem, wire
 from ssi.common.errors import SsiError
 from ssi.host.cluster import requests
 from ssi.host.cluster.spec import LAST_ID, ClusterSpec
-from ssi.host.cluster.supervisor.control import Control
+from ssi.host.cluster.supervisor.control import ControlServer
 from ssi.host.cluster.supervisor.decisions import machine
 from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.net.faults import Faults
@@ -49,7 +49,7 @@ class World:
         self.hosts = Hosts(self)
         self.switch = Switch(self)
         self.supervisor = Supervisor(SPEC, bytes(32), self.hosts, self.switch, group)
-        self.control = Control(self.supervisor, NoPorts())
+        self.control = ControlServer(self.supervisor, NoPorts())
         self.requests = []
 
     def chance(self, share):

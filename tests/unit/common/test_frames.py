@@ -110,6 +110,6 @@ def test_a_frame_has_a_limit() -> None:
 @given(numbers)
 def test_numbers(number: int) -> None:
     data = frames.encode_number(Given.SIGNAL, number)
-    assert frames.parse_number(data[frames.HEAD.size :]) == number
+    assert frames.parse_frame_number(data[frames.HEAD.size :]) == number
     with pytest.raises(ProtocolError):
-        frames.parse_number(data)
+        frames.parse_frame_number(data)

@@ -20,7 +20,7 @@ LINES = {
     m.Heard((2,)): '"is":"silence","heard":[2]',
     m.Membership(3, (1,), 0, "UP"): '"is":"member","view":3,"members":[1],"init":0,"state":"UP"',
     m.TokenTime(2500): '"is":"token-time","ms":2500',
-    m.Reply(1, "x"): '"is":"reply","serial":1,"text":"x","failed":false',
+    m.OrderReply(1, "x"): '"is":"reply","serial":1,"text":"x","failed":false',
     m.ListTasks(1): '"is":"tasks","serial":1',
     m.Resumed(1.5): '"is":"resumed","paused_s":1.5',
     m.Inject(1, m.NodeFaults()): (
@@ -63,7 +63,7 @@ LINES = {
     r.Remove((1,)): '"do":"rm","nodes":[1]',
     r.Stop(0): '"do":"stop","within_s":0',
     r.Stop(): '"do":"stop"',
-    r.Status(): '"do":"status"',
+    r.GetStatus(): '"do":"status"',
     r.Facts(): '"do":"facts"',
     r.Net(): '"do":"net"',
     r.Publish(("80",), False): '"do":"publish","ports":["80"],"remove":false',

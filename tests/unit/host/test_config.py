@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common.errors import UsageError
-from ssi.host.config import Config, parse_config, read_config
+from ssi.host.config import Config, parse_user_config, read_config
 
 PATH = Path("/home/ann/.ssiuml/ssiuml.conf")
 
@@ -22,7 +22,7 @@ def _home(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_reads_the_keys_of_the_howto() -> None:
-    config = parse_config(
+    config = parse_user_config(
         "# my cluster\n\nKERNEL=/k/linux\n  ROOT=~/images/root_fs  # the large one\n"
         'INITRD="../my ramdisks/a.img"\n',
         PATH,
@@ -35,12 +35,12 @@ def test_reads_the_keys_of_the_howto() -> None:
 
 
 def test_the_last_line_of_a_key_counts_and_an_empty_one_takes_it_back() -> None:
-    assert parse_config("ROOT=/a\nROOT=/b\n", PATH).root == Path("/b")
-    assert parse_config("ROOT=/a\nROOT=\n", PATH).root is None
+    assert parse_user_config("ROOT=/a\nROOT=/b\n", PATH).root == Path("/b")
+    assert parse_user_config("ROOT=/a\nROOT=\n", PATH).root is None
 
 
 def test_reads_numbers() -> None:
-    config = parse_config("MEMORY=96#MB\nTOKEN='5000'\nSWAP=\nCPUS=2\n", PATH)
+    config = parse_user_config("MEMORY=96#MB\nTOKEN='5000'\nSWAP=\nCPUS=2\n", PATH)
     assert config == Config(memory_mib=96, token_ms=5000, cpus=2)
 
 
@@ -49,7 +49,9 @@ def test_reads_numbers() -> None:
     [("400", 400), ("400M", 400), ("400mb", 400), ("1G", 1024), ("1.5GiB", 1536), ("204800k", 200)],
 )
 def test_sizes_take_units(size: str, mib: int) -> None:
-    assert parse_config(f"MEMORY={size}\nSWAP={size}", PATH) == Config(memory_mib=mib, swap_mib=mib)
+    assert parse_user_config(f"MEMORY={size}\nSWAP={size}", PATH) == Config(
+        memory_mib=mib, swap_mib=mib
+    )
 
 
 @pytest.mark.parametrize(
@@ -63,18 +65,18 @@ def test_sizes_take_units(size: str, mib: int) -> None:
     ],
 )
 def test_only_a_word_begins_a_comment(line: str, path: str) -> None:
-    assert parse_config(f"KERNEL={line}", PATH).kernel == Path(path)
+    assert parse_user_config(f"KERNEL={line}", PATH).kernel == Path(path)
 
 
 def test_whether_kernels_are_guarded_is_a_yes_or_no() -> None:
-    assert parse_config("GUARDED=yes\n", PATH).guarded
-    assert not parse_config("GUARDED=yes\nGUARDED=no\n", PATH).guarded
+    assert parse_user_config("GUARDED=yes\n", PATH).guarded
+    assert not parse_user_config("GUARDED=yes\nGUARDED=no\n", PATH).guarded
     with pytest.raises(UsageError, match="GUARDED is 'maybe'"):
-        parse_config("GUARDED=maybe\n", PATH)
+        parse_user_config("GUARDED=maybe\n", PATH)
 
 
 def test_obsolete_keys_are_told_and_ignored() -> None:
-    config = parse_config("CIDEV=/x\nINITRD_MEMEXP=$HOME/y\n", PATH)
+    config = parse_user_config("CIDEV=/x\nINITRD_MEMEXP=$HOME/y\n", PATH)
     assert config == Config(notes=config.notes)
     assert [note.split()[:2] for note in config.notes] == [
         [f"{PATH}:1:", "CIDEV"],
@@ -105,13 +107,13 @@ def test_obsolete_keys_are_told_and_ignored() -> None:
 )
 def test_refuses_and_names_the_line(line: str) -> None:
     with pytest.raises(UsageError, match=rf"^{PATH}:2: "):
-        parse_config(f"# first\n{line}\n", PATH)
+        parse_user_config(f"# first\n{line}\n", PATH)
 
 
 @given(st.text())
 def test_any_text_is_read_or_refused(text: str) -> None:
     with contextlib.suppress(UsageError):
-        parse_config(text, PATH)
+        parse_user_config(text, PATH)
 
 
 def test_no_file_says_nothing(tmp_path: Path) -> None:

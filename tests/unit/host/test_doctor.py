@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from ssi.host import doctor, probes
-from ssi.host.doctor import State, examine_host
+from ssi.host.doctor import Fulfillment, examine_host
 from ssi.host.packages import LIST, Need, NeededPackage, parse_packages
 
 
@@ -22,7 +22,7 @@ def test_every_requirement_is_named_once_and_has_a_remedy() -> None:
     names = [check.name for check in checks]
     assert len(names) == len(set(names))
     for check in checks:
-        assert bool(check.remedy) == (check.state is not State.OK), check
+        assert bool(check.remedy) == (check.state is not Fulfillment.OK), check
         assert check.found, check
         assert "\n" not in check.found + check.remedy
 
@@ -30,7 +30,7 @@ def test_every_requirement_is_named_once_and_has_a_remedy() -> None:
 def test_a_machine_of_another_kind_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("platform.machine", lambda: "aarch64")
     check = next(iter(examine_host()))
-    assert (check.name, check.state) == ("processor", State.MISSING)
+    assert (check.name, check.state) == ("processor", Fulfillment.MISSING)
     assert "aarch64" in check.found
 
 
@@ -38,7 +38,7 @@ def test_shortages_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(doctor, "NODE_MIB", 1 << 30)
     monkeypatch.setattr(doctor, "BUILD_MIB", 1 << 40)
     monkeypatch.setattr(doctor, "STATE_MIB", 1 << 40)
-    missing = {check.name for check in doctor._check_space() if check.state is State.MISSING}
+    missing = {check.name for check in doctor._check_space() if check.state is Fulfillment.MISSING}
     assert missing == {"memory", "room for builds", "room for clusters"}
 
 
@@ -50,14 +50,14 @@ def test_a_containers_memory_limit_counts(tmp_path: Path, monkeypatch: pytest.Mo
 
 def test_low_limits_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (10, 10))
-    assert [check.state for check in doctor._check_limits()] == [State.MISSING] * 2
+    assert [check.state for check in doctor._check_limits()] == [Fulfillment.MISSING] * 2
     monkeypatch.setattr(resource, "getrlimit", lambda _: (resource.RLIM_INFINITY, -1))
-    assert [check.state for check in doctor._check_limits()] == [State.OK] * 2
+    assert [check.state for check in doctor._check_limits()] == [Fulfillment.OK] * 2
 
 
-@pytest.mark.parametrize(("length", "state"), [(20, State.OK), (90, State.MISSING)])
+@pytest.mark.parametrize(("length", "state"), [(20, Fulfillment.OK), (90, Fulfillment.MISSING)])
 def test_long_socket_paths_are_reported(
-    monkeypatch: pytest.MonkeyPatch, length: int, state: State
+    monkeypatch: pytest.MonkeyPatch, length: int, state: Fulfillment
 ) -> None:
     monkeypatch.setattr(doctor, "runtime_dir", lambda: Path("/" + "x" * length))
     assert doctor._check_socket_paths().state is state
@@ -66,15 +66,15 @@ def test_long_socket_paths_are_reported(
 @pytest.mark.parametrize(
     ("need", "state"),
     [
-        (Need.RUN, State.MISSING),
-        (Need.BUILD, State.MISSING),
-        (Need.TEST, State.OPTIONAL),
-        (Need.EXTRA, State.OPTIONAL),
-        (Need.OFFER, State.OPTIONAL),
+        (Need.RUN, Fulfillment.MISSING),
+        (Need.BUILD, Fulfillment.MISSING),
+        (Need.TEST, Fulfillment.OPTIONAL),
+        (Need.EXTRA, Fulfillment.OPTIONAL),
+        (Need.OFFER, Fulfillment.OPTIONAL),
     ],
 )
 @pytest.mark.parametrize("sign", ["no-such-program-anywhere", "/no/such/file*"])
-def test_a_missing_package_is_reported(need: Need, state: State, sign: str) -> None:
+def test_a_missing_package_is_reported(need: Need, state: Fulfillment, sign: str) -> None:
     check = doctor._check_package(NeededPackage("cowsay", sign, need, "to say moo"))
     assert check.state is state
     assert "to say moo" in check.found

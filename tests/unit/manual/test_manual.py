@@ -19,7 +19,7 @@ from ssi.manual import node
 from ssi.manual.page import add_parser, render_page
 
 HEADER = NATIVE / "libssi/ssi.h"
-HOST, NODE = manual.list_pages(), node.list_pages(HEADER)
+HOST, NODE = manual.list_host_pages(), node.list_pages(HEADER)
 
 
 @pytest.mark.parametrize("page", [*HOST, *NODE])

@@ -5,14 +5,14 @@ from __future__ import annotations
 
 import pytest
 
-from ssi.common.samples import Node, Process, Sample, Usage
+from ssi.common.samples import NodeSample, Process, Sample, Usage
 from ssi.monitor.access import HostFacts, NodeAccess
 from ssi.monitor.listing import (
-    Choice,
+    ProcessChoice,
     SortColumn,
+    choose_processes,
     find_absent,
-    list_nodes,
-    list_processes,
+    list_shown_nodes,
     render_bytes,
 )
 from ssi.monitor.picture import Picture
@@ -25,15 +25,15 @@ def process(pid: int, ppid: int, node: int, cpu: int, command: str) -> Process:
 @pytest.mark.parametrize(
     ("choice", "rows"),
     [
-        (Choice(), [(13, 0), (12, 0), (10, 0), (11, 0)]),
-        (Choice(SortColumn.COMMAND), [(10, 0), (13, 0), (11, 0), (12, 0)]),
-        (Choice(tree=True), [(10, 0), (12, 1), (11, 1), (13, 2)]),
-        (Choice(search="node2", tree=True), [(11, 0), (13, 1)]),
-        (Choice(search="ROOT ak"), [(11, 0)]),
-        (Choice(search="1"), []),
+        (ProcessChoice(), [(13, 0), (12, 0), (10, 0), (11, 0)]),
+        (ProcessChoice(SortColumn.COMMAND), [(10, 0), (13, 0), (11, 0), (12, 0)]),
+        (ProcessChoice(tree=True), [(10, 0), (12, 1), (11, 1), (13, 2)]),
+        (ProcessChoice(search="node2", tree=True), [(11, 0), (13, 1)]),
+        (ProcessChoice(search="ROOT ak"), [(11, 0)]),
+        (ProcessChoice(search="1"), []),
     ],
 )
-def test_processes_are_chosen(choice: Choice, rows: list[tuple[int, int]]) -> None:
+def test_processes_are_chosen(choice: ProcessChoice, rows: list[tuple[int, int]]) -> None:
     picture = Picture(NodeAccess(1))
     picture.sample = Sample(
         processes=[
@@ -44,15 +44,17 @@ def test_processes_are_chosen(choice: Choice, rows: list[tuple[int, int]]) -> No
             process(13, 11, 2, 90, "cc"),
         ]
     )
-    assert [(row.process.pid, row.depth) for row in list_processes(picture, choice)] == rows
+    assert [(row.process.pid, row.depth) for row in choose_processes(picture, choice)] == rows
 
 
 def test_the_host_knows_of_deaths_and_boots_before_the_view() -> None:
     picture, usage = Picture(NodeAccess(1)), Usage(0.0, 0, 1, 2, 0, 0)
-    picture.sample = Sample(nodes=[Node(1, "UP", usage), Node(2, "UP"), Node(3, "UP", usage)])
-    assert [row.state for row in list_nodes(picture)] == ["up", "silent", "up"]
+    picture.sample = Sample(
+        nodes=[NodeSample(1, "UP", usage), NodeSample(2, "UP"), NodeSample(3, "UP", usage)]
+    )
+    assert [row.state for row in list_shown_nodes(picture)] == ["up", "silent", "up"]
     picture.host = HostFacts({1: "ready", 2: "ready", 4: "ring"}, {}, [])
-    assert [row.state for row in list_nodes(picture)] == ["up", "silent", "down", "booting"]
+    assert [row.state for row in list_shown_nodes(picture)] == ["up", "silent", "down", "booting"]
     assert find_absent(picture) == 3
 
 

@@ -9,14 +9,14 @@ from ssi.common.errors import UsageError
 from ssi.provision.invitation import Invitation
 from ssi.provision.root import copy_resolver
 from ssi.provision.system import parse_bmc
-from ssi.provision.table import Row, read_rows, replace_row
+from ssi.provision.table import MachineRow, read_rows, replace_row
 
 
 def test_a_change_keeps_the_tables_other_lines(tmp_path):
     path = tmp_path / "clustertab"
     path.write_bytes(b"\xef\xbb\xbf# B\xfcro\r\n1 192.168.0.63 00:04:5A:4E:3C:72 E 1 /dev/sda1")
-    first = Row(1, "192.168.0.63", "00:04:5a:4e:3c:72", "/dev/sda1")
-    second = Row(2, "10.50.0.2", "52:54:00:00:01:02")
+    first = MachineRow(1, "192.168.0.63", "00:04:5a:4e:3c:72", "/dev/sda1")
+    second = MachineRow(2, "10.50.0.2", "52:54:00:00:01:02")
     replace_row(2, second, path)
     assert read_rows(path) == {1: first, 2: second}
     replace_row(1, None, path)

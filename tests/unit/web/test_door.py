@@ -29,7 +29,7 @@ def port(tmp_path, monkeypatch):
     (tmp_path / "xterm").mkdir()
     monkeypatch.setattr(server, "STATIC", tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        running = server.make_server(server.Site(None, Door(SECRET, "password")), None, None)
+        running = server.make_server(server.Website(None, Door(SECRET, "password")), None, None)
         thread = threading.Thread(target=running.run, args=([listener],))
         thread.start()
         yield listener.getsockname()[1]

@@ -20,7 +20,7 @@ from ssi.host.blocking import run_blocking
 from ssi.host.build.plan import full_disk, read_record
 from ssi.host.paths import is_plain
 from ssi.host.uml.cmdline import KernelSpec, kernel_argv
-from ssi.host.uml.links import Links
+from ssi.host.uml.links import PlainLinks
 from ssi.host.uml.notify import Notification, NotificationKind, NotifySocket
 from ssi.host.uml.process import UmlProcess
 
@@ -74,7 +74,7 @@ def installer_argv(spec: Installation, directory: Path) -> list[str]:
     return kernel_argv(kernel)
 
 
-class Outcome:
+class InstallerReports:
     """The installer's reports so far; only the installer's own report counts as success."""
 
     def __init__(self, on_phase: Callable[[str], None]) -> None:
@@ -94,12 +94,16 @@ class Outcome:
             self._on_phase(notification.text.removeprefix(PREFIX))
 
 
-async def _run(spec: Installation, directory: Path, log: Path, outcome: Outcome) -> str:
+async def _run(spec: Installation, directory: Path, log: Path, outcome: InstallerReports) -> str:
     """Run the installer; return the failure of the process itself, or an empty string."""
     deadline_s = DEADLINE_S + (spec.userland or spec.software).stat().st_size / SLOWEST
     notify = NotifySocket(directory / "notify")
     notify.on_notification = outcome.take
-    with contextlib.closing(notify), log.open("wb") as file, Links(directory / "file") as links:
+    with (
+        contextlib.closing(notify),
+        log.open("wb") as file,
+        PlainLinks(directory / "file") as links,
+    ):
         spec = Installation(
             spec.kernel,
             links.name(spec.ramdisk, "ramdisk"),
@@ -144,7 +148,7 @@ def install(spec: Installation, log: Path, on_phase: Callable[[str], None]) -> N
     # In a short path: the sockets' names have 107 bytes.
     base = tempfile.gettempdir()
     fits = is_plain(base) and len(base) < SHORT
-    outcome, version = Outcome(on_phase), _name_version(spec.software)
+    outcome, version = InstallerReports(on_phase), _name_version(spec.software)
     _stamp(spec.disk, b"")
     with tempfile.TemporaryDirectory(
         prefix="ssi-install-", dir=base if fits else "/tmp", ignore_cleanup_errors=True

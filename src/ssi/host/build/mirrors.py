@@ -23,7 +23,7 @@ SUITES = CODE_NAMES | {"oldstable", "stable", "testing", "unstable", "experiment
 """Names by which a line of sources is known to be Debian's."""
 
 
-class Source(Value):
+class AptSource(Value):
     """One entry of the host's lists of package sources."""
 
     uris: tuple[str, ...]
@@ -62,7 +62,7 @@ def _keep_options(options: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
     return tuple((name, options[name]) for name in KEPT_OPTIONS if options.get(name))
 
 
-def parse_list(text: str) -> list[Source]:
+def parse_list(text: str) -> list[AptSource]:
     """Return the entries of `text`, in the one-line format of sources.list."""
     pattern = re.compile(r"deb\s+(?:\[([^\]]*)\]\s*)?(\S+)\s+(\S+)\s*(.*)")
     sources = []
@@ -72,7 +72,9 @@ def parse_list(text: str) -> list[Source]:
         words = (word.partition("=") for word in (matched[1] or "").split())
         options = {name.lower(): value for name, _, value in words}
         sources.append(
-            Source((matched[2],), (matched[3],), tuple(matched[4].split()), _keep_options(options))
+            AptSource(
+                (matched[2],), (matched[3],), tuple(matched[4].split()), _keep_options(options)
+            )
         )
     return sources
 
@@ -88,7 +90,7 @@ def _unfold_key(text: str) -> str:
     return "\n".join("" if line.strip() == "." else line for line in text.strip().splitlines())
 
 
-def parse_deb822(text: str) -> list[Source]:
+def parse_deb822(text: str) -> list[AptSource]:
     """Return the entries of `text`, in the format of `.sources` files."""
     uncommented = "\n".join(line for line in text.splitlines() if not line.startswith("#"))
     sources = []
@@ -102,13 +104,13 @@ def parse_deb822(text: str) -> list[Source]:
         uris, suites, components = (
             tuple(fields.get(name, "").split()) for name in ("uris", "suites", "components")
         )
-        sources.append(Source(uris, suites, components, _keep_options(fields), key))
+        sources.append(AptSource(uris, suites, components, _keep_options(fields), key))
     return sources
 
 
-def read_sources(etc: Path = ETC) -> list[Source]:
+def read_sources(etc: Path = ETC) -> list[AptSource]:
     """Return all entries of the host's lists, in apt's order."""
-    sources: list[Source] = []
+    sources: list[AptSource] = []
     parts = sorted((etc / "sources.list.d").glob("*"))
     for path in (etc / "sources.list", *parts):
         try:
@@ -126,7 +128,7 @@ def _is_debian(suite: str) -> bool:
     return re.split("[-/]", suite)[0] in SUITES and not suite.endswith("security")
 
 
-def _rank_origin(source: Source) -> int:
+def _rank_origin(source: AptSource) -> int:
     """Return 0 if apt's last Release file says Debian, 2 if it names a vendor, 1 without one."""
     for uri, suite in itertools.product(source.uris, source.suites):
         place = re.sub(r"^[^:]*:(//)?([^/]*@)?", "", uri).rstrip("/").replace("_", "%5f")
@@ -163,7 +165,7 @@ def _name_keys(uri: str) -> Mirror:
     return Mirror(uri)
 
 
-def choose_mirror(sources: Iterable[Source], given: str = "") -> Mirror:
+def choose_mirror(sources: Iterable[AptSource], given: str = "") -> Mirror:
     """Return the mirror of Debian itself among `sources`; the URI `given` overrides them."""
     if given:
         return _name_keys(given)

@@ -31,11 +31,11 @@ def is_unpacked(path: Path) -> bool:
     return record is not None and record[1] == _read_digest(path.name)
 
 
-def list_sources(artifact: Artifact) -> dict[str, str]:
+def list_portable_inputs(artifact: Artifact) -> dict[str, str]:
     """Return the inputs that are the same wherever `artifact` is built."""
     sources = dict(artifact.inputs)
     for need in artifact.needs:
-        sources |= {f"{need.name}: {name}": one for name, one in list_sources(need).items()}
+        sources |= {f"{need.name}: {name}": one for name, one in list_portable_inputs(need).items()}
     return {name: one for name, one in sources.items() if name not in {"compiler", PACKAGE}}
 
 
@@ -62,7 +62,7 @@ def adopt(artifact: Artifact, file: Path, digest: str) -> Artifact:
         return Path(shutil.copy(file, work))
 
     return Artifact(
-        artifact.name, artifact.file, {PACKAGE: digest, **list_sources(artifact)}, build
+        artifact.name, artifact.file, {PACKAGE: digest, **list_portable_inputs(artifact)}, build
     )
 
 
@@ -71,7 +71,7 @@ def prefer_shipped(artifact: Artifact, *, force: bool) -> Artifact:
     if SHIPPED.exists():
         return adopt(artifact, SHIPPED / artifact.path.name, _read_digest(artifact.path.name))
     before, _ = read_record(artifact.path) or ({}, "")
-    is_adopted = before == {**list_sources(artifact), PACKAGE: before.get(PACKAGE)}
+    is_adopted = before == {**list_portable_inputs(artifact), PACKAGE: before.get(PACKAGE)}
     if force or not (is_adopted and artifact.path.exists()):
         return artifact
     return dataclasses.replace(artifact, inputs=before, needs=())

@@ -19,7 +19,7 @@ from ssi.host.build.command import Command, run
 from ssi.host.build.digest import digest_file, digest_text, sum_file
 from ssi.host.build.options import Report
 from ssi.host.build.plan import Artifact, ensure, explain_disk, explain_stale, make_work_dir
-from ssi.host.build.shipped import adopt, decompress, list_sources
+from ssi.host.build.shipped import adopt, decompress, list_portable_inputs
 from ssi.host.paths import SHIPPED, cache_dir
 from ssi.host.uml.backtrace import name_symbols
 
@@ -31,7 +31,7 @@ LOGIN = re.compile(r"(?<=://)[^/]*@")
 
 def name_image(artifact: Artifact, suffix: str = "") -> str:
     """Return the name of an artifact's file in such a directory."""
-    digest = digest_text(json.dumps(list_sources(artifact), sort_keys=True))
+    digest = digest_text(json.dumps(list_portable_inputs(artifact), sort_keys=True))
     return f"{artifact.name}-{digest[:32]}{suffix}.zst"
 
 

@@ -16,7 +16,7 @@ from ssi.host.far.placement import MAIN
 from ssi.host.net.faults import Faults
 
 
-class Answer(Record):
+class ControlAnswer(Record):
     """The base of answers; by itself, it only says that the request is done."""
 
     def dump(self) -> Message:
@@ -48,7 +48,7 @@ class PortStatus(Record):
     inner_port: int
 
 
-class ClusterStatus(Answer):
+class ClusterStatus(ControlAnswer):
     """A running cluster."""
 
     started: float | None
@@ -71,7 +71,7 @@ class ClusterStatus(Answer):
         return [row.node for row in self.nodes if row.state == "ready"]
 
 
-class NodesBooted(Answer):
+class NodesBooted(ControlAnswer):
     """The new nodes that are up, and those that could not join a large cluster."""
 
     nodes: list[NodeNumber]
@@ -81,7 +81,7 @@ class NodesBooted(Answer):
     """Whether the client has left, which has ended the new nodes."""
 
 
-class NodesCrashed(Answer):
+class NodesCrashed(ControlAnswer):
     """The nodes are gone."""
 
     nodes: list[NodeNumber]
@@ -89,31 +89,31 @@ class NodesCrashed(Answer):
     """Whether the supervisor ends with them."""
 
 
-class ClusterStopped(Answer):
+class ClusterStopped(ControlAnswer):
     """All nodes are gone; `killed` did not leave in time."""
 
     killed: list[NodeNumber]
 
 
-class NetFaults(Answer):
+class NetFaults(ControlAnswer):
     """The faults of the interconnect."""
 
     faults: Faults
 
 
-class PublishedPorts(Answer):
+class PublishedPorts(ControlAnswer):
     """All ports that are published now."""
 
     published: Sequence[PortStatus]
 
 
-class TaskStacks(Answer):
+class TaskStacks(ControlAnswer):
     """Where each task and thread of an ssid waits."""
 
     text: str
 
 
-class Detached(Answer):
+class ConsoleDetached(ControlAnswer):
     """A console's session is over."""
 
     lost: bool

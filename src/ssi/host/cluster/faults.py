@@ -10,7 +10,7 @@ from typing import Annotated
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.hostmessages import NodeFaults
 from ssi.common.nodes import NodeNumber, parse_node
-from ssi.host.cluster.answers import Answer
+from ssi.host.cluster.answers import ControlAnswer
 from ssi.host.durations import SECOND_US, UNITS_US, parse_duration_us
 from ssi.host.net.faults import (
     LONGEST_DELAY_US,
@@ -51,7 +51,7 @@ class SpoilDisk(FaultChange, kind="disk"):
     delay_ms: Annotated[int, range(LONGEST_DELAY_US // 1000 + 1)] = 0
 
 
-class Injected(Answer):
+class Injected(ControlAnswer):
     """The faults of the test network and of the nodes; without arguments: none."""
 
     network: Faults = dataclasses.field(default_factory=Faults)

@@ -12,7 +12,7 @@ class Remark(Tagged, kind="notice"):
     text: str
 
 
-class PhaseReached(Tagged, kind="phase"):
+class BootProgress(Tagged, kind="phase"):
     """A node's boot has come further."""
 
     node: int

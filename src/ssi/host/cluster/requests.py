@@ -14,10 +14,10 @@ from ssi.common.nodes import NodeNumber
 from ssi.common.tagged import Tagged
 from ssi.common.wire import Message
 from ssi.host.cluster.answers import (
-    Answer,
     ClusterStatus,
     ClusterStopped,
-    Detached,
+    ConsoleDetached,
+    ControlAnswer,
     NetFaults,
     NodesBooted,
     NodesCrashed,
@@ -27,16 +27,16 @@ from ssi.host.cluster.answers import (
 from ssi.host.cluster.faults import Injected
 from ssi.host.net.faults import FaultChange, Faults
 
-A = TypeVar("A", bound=Answer)
+A = TypeVar("A", bound=ControlAnswer)
 
 
-class Request(Tagged):
+class ControlRequest(Tagged):
     """The base of requests; a connection carries one."""
 
     TAG: ClassVar[str] = "do"
 
 
-class Answered(Request, Generic[A]):
+class Answered(ControlRequest, Generic[A]):
     """A request whose answer is an A."""
 
     @classmethod
@@ -81,11 +81,11 @@ class Stop(Answered[ClusterStopped], kind="stop"):
     within_s: Annotated[int, range(3601)] | None = None
 
 
-class Status(Answered[ClusterStatus], kind="status"):
+class GetStatus(Answered[ClusterStatus], kind="status"):
     """Return the state of the nodes."""
 
 
-class Facts(Answered[Answer], kind="facts"):
+class Facts(Answered[ControlAnswer], kind="facts"):
     """Send the host's facts whenever they change."""
 
 
@@ -103,29 +103,29 @@ class Fault(Answered[Injected], kind="change-faults"):
     """A name for these changes, which replace the earlier changes of that name."""
 
 
-class Pause(Answered[Answer], kind="pause"):
+class Pause(Answered[ControlAnswer], kind="pause"):
     """Pause the cluster, or let it go on."""
 
     paused: bool
 
 
-class Steer(Answered[Answer], kind="steer"):
+class Steer(Answered[ControlAnswer], kind="steer"):
     """Pauses follow, each with an answer; the cluster goes on when the client ends."""
 
     debugged: NodeNumber | None = None
 
 
-class Tasks(Answered[TaskStacks], kind="tasks"):
+class GetStacks(Answered[TaskStacks], kind="tasks"):
     """Return the stacks of a node's ssid."""
 
     node: NodeNumber
 
 
-class Disown(Answered[Answer], kind="disown"):
+class Disown(Answered[ControlAnswer], kind="disown"):
     """Let the cluster and its running commands outlive the owner."""
 
 
-class Discard(Answered[Answer], kind="discard"):
+class Discard(Answered[ControlAnswer], kind="discard"):
     """End the cluster at once, and delete it."""
 
 
@@ -136,13 +136,13 @@ class Publish(Answered[PublishedPorts], kind="publish"):
     remove: bool
 
 
-class Exec(Request, kind="exec"):
+class Exec(ControlRequest, kind="exec"):
     """Run a command; packets follow in both directions."""
 
     node: NodeNumber
 
 
-class Attach(Answered[Detached], kind="console"):
+class Attach(Answered[ConsoleDetached], kind="console"):
     """Attach to a console; with `past`, its recent output comes first."""
 
     node: NodeNumber

@@ -12,7 +12,7 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.host.cluster.liveness import is_alive
 from ssi.host.cluster.spec import ClusterPlace, list_running
-from ssi.host.uml.process import group_members, list_processes, read_proc, send_kill
+from ssi.host.uml.process import group_members, list_host_pids, read_proc, send_kill
 
 ENDS_WITHIN_S = 10.0
 
@@ -87,7 +87,7 @@ def _kill_group(group: int) -> None:
 
 def find_holders(path: Path, argument: str) -> list[int]:
     """Return the other processes that have `path` open, and `argument` in their command line."""
-    named = (pid for pid in list_processes() if argument in read_proc(pid, "cmdline"))
+    named = (pid for pid in list_host_pids() if argument in read_proc(pid, "cmdline"))
     return [pid for pid in named if pid != os.getpid() and _has_open(pid, path)]
 
 

@@ -21,15 +21,15 @@ from ssi.host.far import store
 from ssi.host.far.messages import (
     PIECE_BYTES,
     SUPERVISOR_SILENT_S,
-    Answer,
-    Boot,
+    AgentAnswer,
+    BootKernel,
     CheckHost,
     Data,
-    Ended,
+    FilePiece,
     Keep,
-    Kill,
-    Open,
-    Piece,
+    KernelEnded,
+    KillKernel,
+    OpenSwitch,
     SampleActivity,
     Sampled,
     SetFaults,
@@ -63,14 +63,14 @@ class Agent:
         self._requests = Dispatcher[[], Awaitable[Message | None]]()
         self._requests.on(CheckHost, self._check)
         self._requests.on(Keep, self._keep)
-        self._requests.on(Open, self._open)
+        self._requests.on(OpenSwitch, self._open)
         self._requests.on(SetFaults, self._set_faults)
         self._requests.on(SetPaused, self._set_paused)
-        self._requests.on(Boot, self._boot)
+        self._requests.on(BootKernel, self._boot)
         self._others = Dispatcher[[], None]()
-        self._others.on(Piece, lambda piece: self._pieces.append(piece.data))
+        self._others.on(FilePiece, lambda piece: self._pieces.append(piece.data))
         self._others.on(Data, self._on_node_message)
-        self._others.on(Kill, self._on_node_message)
+        self._others.on(KillKernel, self._on_node_message)
         self._others.on(SampleActivity, self._on_node_message)
 
     async def run(self) -> None:
@@ -87,13 +87,13 @@ class Agent:
             fields = wire.error_message(error)
         except OSError as error:
             fields = wire.error_message(SsiError(str(error)))
-        self._link.post(Answer(fields or {}))
+        self._link.post(AgentAnswer(fields or {}))
 
-    def _on_node_message(self, message: Data | Kill | SampleActivity) -> None:
+    def _on_node_message(self, message: Data | KillKernel | SampleActivity) -> None:
         if not (node := self._nodes.get(message.node)):
             return
         match message:
-            case Kill():
+            case KillKernel():
                 send_kill(node.process.group)
             case SampleActivity():
                 self._link.post(Sampled(node.number, node.read_activity()))
@@ -122,7 +122,7 @@ class Agent:
         data, self._pieces = b"".join(self._pieces), []
         await asyncio.to_thread(store.keep, request.name, data)
 
-    async def _open(self, request: Open) -> Message:
+    async def _open(self, request: OpenSwitch) -> Message:
         stack, path = contextlib.AsyncExitStack(), os.fspath(self._directory / "trunk")
         program = store.directory() / request.switch
         if failure := await asyncio.to_thread(try_command, os.fspath(program), "--check"):
@@ -150,7 +150,7 @@ class Agent:
                 pass
         raise SsiError("the trunk has ended")
 
-    async def _boot(self, order: Boot) -> Message:
+    async def _boot(self, order: BootKernel) -> Message:
         log = self._directory / f"{order.umid}.log"
         async with contextlib.AsyncExitStack() as stack:
             # A file without a name is gone even after a power failure.
@@ -207,5 +207,7 @@ class Agent:
             group.create_task(relay(node.streams, self._link, node.number, "streams"))
             status = await node.process.wait()
             del self._nodes[node.number]
-        self._link.post(Ended(node.number, status, node.panic, log.read_bytes()[-PIECE_BYTES:]))
+        self._link.post(
+            KernelEnded(node.number, status, node.panic, log.read_bytes()[-PIECE_BYTES:])
+        )
         log.unlink()

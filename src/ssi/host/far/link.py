@@ -21,14 +21,14 @@ from ssi.host.far import store
 from ssi.host.far.messages import (
     HOST_SILENT_S,
     PIECE_BYTES,
-    Answer,
-    Boot,
+    AgentAnswer,
+    BootKernel,
     CheckHost,
     Data,
-    Ended,
+    FilePiece,
     Keep,
-    Open,
-    Piece,
+    KernelEnded,
+    OpenSwitch,
     Sampled,
     SetFaults,
     SetPaused,
@@ -70,10 +70,10 @@ class FarHost:
         self._answers: collections.deque[asyncio.Future[Message]] = collections.deque()
         self._proxies: dict[int, Proxy] = {}
         self._messages = Dispatcher[[], None]()
-        self._messages.on(Answer, self._on_answer)
+        self._messages.on(AgentAnswer, self._on_answer)
         self._messages.on(Data, self._on_node_message)
         self._messages.on(Sampled, self._on_node_message)
-        self._messages.on(Ended, self._on_node_message)
+        self._messages.on(KernelEnded, self._on_node_message)
 
     async def run(self, cpus_each: int) -> None:
         """Keep the link until it fails, or until cancelled."""
@@ -95,7 +95,7 @@ class FarHost:
     async def _keep_trunk(self, cpus_each: int, agent: Session) -> None:
         files = read_files(switch=native.program("switch"))
         await self._copy(0, files, lambda _: None)
-        answer = await self._ask(Open(min(files), cpus_each))
+        answer = await self._ask(OpenSwitch(min(files), cpus_each))
         async with log_in(self.name, wire.get_text(answer, "socket")) as session:
             fd = session.stream.fileno()
             await self._switch.attach_trunk(self.trunk, fd, fd)
@@ -114,7 +114,7 @@ class FarHost:
         self.loss = NodeLost(str(cause), hint=getattr(cause, "hint", None))
         logger.info("host %s: %s", self.name, cause)
         while self._answers:
-            self._on_answer(Answer(wire.error_message(self.loss)))
+            self._on_answer(AgentAnswer(wire.error_message(self.loss)))
         for proxy in self._proxies.values():
             proxy.node.cut_off = f"its host {self.name} was lost: {cause}"
             proxy.end()
@@ -123,13 +123,13 @@ class FarHost:
     async def _take(self, message: Message) -> None:
         self._messages.dispatch(message)
 
-    def _on_answer(self, answer: Answer) -> None:
+    def _on_answer(self, answer: AgentAnswer) -> None:
         if not self._answers:
             raise ProtocolError("an answer without a request")
         if not (waiter := self._answers.popleft()).cancelled():
             waiter.set_result(answer.fields)
 
-    def _on_node_message(self, message: Data | Sampled | Ended) -> None:
+    def _on_node_message(self, message: Data | Sampled | KernelEnded) -> None:
         if proxy := self._proxies.get(message.node):
             proxy.take(message)
 
@@ -164,12 +164,12 @@ class FarHost:
                 notify(f"copying {size >> 20} MiB of images to {self.name}")
             for name, data in wanted.items():
                 for start in range(0, len(data), PIECE_BYTES):
-                    await self._link.send(Piece(data[start : start + PIECE_BYTES]))
+                    await self._link.send(FilePiece(data[start : start + PIECE_BYTES]))
                 await self._ask(Keep(name))
 
     @contextlib.asynccontextmanager
     async def run_node(
-        self, order: Boot, console_log: Path, uml_log: Path
+        self, order: BootKernel, console_log: Path, uml_log: Path
     ) -> AsyncIterator[VirtualNode]:
         """Run a node on this host during the block."""
         proxy = Proxy(order.node, self._link, uml_log)

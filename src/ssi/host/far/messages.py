@@ -44,7 +44,7 @@ class Keep(Tagged, kind="keep"):
     name: Stored
 
 
-class Open(Tagged, kind="open"):
+class OpenSwitch(Tagged, kind="open"):
     """Start the switch; answer with the host's `cpus`, and the `socket` that takes the trunk."""
 
     switch: Stored
@@ -65,7 +65,7 @@ class SetPaused(Tagged, kind="paused"):
     guarded: bool
 
 
-class Boot(Tagged, kind="boot"):
+class BootKernel(Tagged, kind="boot"):
     """Start a kernel; answer with its process `group`."""
 
     node: NodeNumber
@@ -79,7 +79,7 @@ class Boot(Tagged, kind="boot"):
     extra: tuple[str, ...]
 
 
-class Answer(Tagged, kind="answer"):
+class AgentAnswer(Tagged, kind="answer"):
     """The result of the oldest open request, or its error."""
 
     fields: dict[str, Any]
@@ -92,7 +92,7 @@ class Pulse(Tagged, kind="pulse"):
     """The sender lives."""
 
 
-class Piece(Tagged, kind="piece"):
+class FilePiece(Tagged, kind="piece"):
     """The next bytes of a file."""
 
     data: bytes
@@ -106,8 +106,8 @@ class Data(Tagged, kind="data"):
     data: bytes
 
 
-class Kill(Tagged, kind="kill"):
-    """Kill a node; Ended follows."""
+class KillKernel(Tagged, kind="kill"):
+    """Kill a node; KernelEnded follows."""
 
     node: NodeNumber
 
@@ -125,7 +125,7 @@ class Sampled(Tagged, kind="sampled"):
     activity: Activity
 
 
-class Ended(Tagged, kind="ended"):
+class KernelEnded(Tagged, kind="ended"):
     """No process of a node is left. `log` is the end of the UML process's own output."""
 
     node: NodeNumber

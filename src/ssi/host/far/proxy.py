@@ -15,8 +15,8 @@ from ssi.host.far.messages import (
     PIECE_BYTES,
     Channel,
     Data,
-    Ended,
-    Kill,
+    KernelEnded,
+    KillKernel,
     SampleActivity,
     Sampled,
     relay,
@@ -74,7 +74,7 @@ class Proxy:
         is_fresh = time.monotonic() < self._sampled_s + FRESH_S
         return self._activity if is_fresh else Activity(Doing.HELD, self._activity.cpu_s)
 
-    def take(self, message: Data | Sampled | Ended) -> None:
+    def take(self, message: Data | Sampled | KernelEnded) -> None:
         """Handle a message of the agent."""
         match message:
             case Data(channel="console"):
@@ -83,7 +83,7 @@ class Proxy:
                 self._ends[message.channel].write(message.data)
             case Sampled():
                 self._activity, self._sampled_s = message.activity, time.monotonic()
-            case Ended():
+            case KernelEnded():
                 self._status, self.node.panic = message.status, message.panic
                 with contextlib.suppress(OSError):  # a full disk must not hide the end
                     self._uml_log.write_bytes(message.log)
@@ -103,5 +103,5 @@ class Proxy:
     async def kill(self) -> None:
         """Kill the kernel; return at its end."""
         if not self._ended.is_set():
-            self._link.post(Kill(self._number))
+            self._link.post(KillKernel(self._number))
         await self.wait()

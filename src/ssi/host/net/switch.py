@@ -62,7 +62,7 @@ class Network(enum.IntEnum):
     TEST = 1
 
 
-class Port(Value):
+class SwitchPort(Value):
     """A port of the switch."""
 
     kind: PortKind
@@ -98,10 +98,10 @@ class Switch:
         self._answers: deque[asyncio.Future[tuple[int, PortStats]]] = deque()
         """For each pending request: an errno, and the counters."""
         self._room = asyncio.Semaphore(MOST_PENDING)
-        self._closed: list[Port] = []
+        self._closed: list[SwitchPort] = []
         self._changes = Changes()
         self._lost: SwitchLost | None = None
-        self._ports: set[Port] = set()
+        self._ports: set[SwitchPort] = set()
         self._faults = dict.fromkeys(Network, Faults())
         self._drafting = asyncio.Lock()
         self._apart: set[int] = set()
@@ -149,43 +149,43 @@ class Switch:
         port.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SWITCH_BUFFER_BYTES)
         with port:
             try:
-                await self._ask(_ATTACH, Port(PortKind.NODE, node), fd=port.fileno())
+                await self._ask(_ATTACH, SwitchPort(PortKind.NODE, node), fd=port.fileno())
             except BaseException:
                 wire.close()
                 raise
         return wire
 
-    async def attach_stream(self, port: Port, stream: socket.socket) -> None:
+    async def attach_stream(self, port: SwitchPort, stream: socket.socket) -> None:
         """Plug `stream` (passt's framing) in as an uplink, and close it here."""
         with stream:
             await self._ask(_ATTACH, port, fd=stream.fileno())
 
     async def attach_trunk(self, number: int, reading: int, writing: int) -> None:
         """Plug in two pipes that lead to another host's switch."""
-        await self._ask(_ATTACH, Port(PortKind.TRUNK, number), fd=writing)
-        await self._ask(_ATTACH, Port(PortKind.TRUNK_IN, number), fd=reading)
+        await self._ask(_ATTACH, SwitchPort(PortKind.TRUNK, number), fd=writing)
+        await self._ask(_ATTACH, SwitchPort(PortKind.TRUNK_IN, number), fd=reading)
 
     async def detach_trunk(self, number: int) -> None:
         """Take away a trunk."""
-        await self._ask(_DETACH, Port(PortKind.TRUNK_IN, number))
-        await self._ask(_DETACH, Port(PortKind.TRUNK, number))
+        await self._ask(_DETACH, SwitchPort(PortKind.TRUNK_IN, number))
+        await self._ask(_DETACH, SwitchPort(PortKind.TRUNK, number))
 
     async def route(self, node: int, trunk: int) -> None:
         """Let `node` send and receive through a trunk, until the node is detached."""
-        await self._ask(_ROUTE, Port(PortKind.NODE, node), trunk)
+        await self._ask(_ROUTE, SwitchPort(PortKind.NODE, node), trunk)
 
     async def detach(self, node: int) -> None:
         """Take away the port of `node` and its uplink; nothing happens if there is none."""
-        await self._ask(_DETACH, Port(PortKind.NODE, node))
-        await self._ask(_DETACH, Port(PortKind.UPLINK, node))
+        await self._ask(_DETACH, SwitchPort(PortKind.NODE, node))
+        await self._ask(_DETACH, SwitchPort(PortKind.UPLINK, node))
 
-    async def detach_stream(self, port: Port) -> None:
+    async def detach_stream(self, port: SwitchPort) -> None:
         """Take away an uplink."""
         await self._ask(_DETACH, port)
 
     async def direct(self, node: int) -> None:
         """Make `node` the director while the node has its port; 0 means no director."""
-        await self._ask(_DIRECT, Port(PortKind.NODE, node))
+        await self._ask(_DIRECT, SwitchPort(PortKind.NODE, node))
 
     async def route_address(self, address: str | None, uplink: int) -> None:
         """Route packets from this cluster address through the cluster's `uplink`.
@@ -193,18 +193,22 @@ class Switch:
         With None, no address uses that uplink any more.
         """
         packed = (_MAPPED + pack(address))[-16:] if address else bytes(16)
-        await self._ask(_SOURCE, Port(PortKind.CLUSTER, uplink), *struct.unpack("=4I", packed))
+        await self._ask(
+            _SOURCE, SwitchPort(PortKind.CLUSTER, uplink), *struct.unpack("=4I", packed)
+        )
 
     async def publish(self, protocol: int, number: int, uplink: int, source: int = 0) -> None:
         """Have answers from this port take the cluster's `uplink`.
 
         `source` is the uplink of the answers' address, which they take if `uplink` is 0.
         """
-        await self._ask(_PUBLISH, Port(PortKind.CLUSTER, uplink), protocol << 16 | number, source)
+        await self._ask(
+            _PUBLISH, SwitchPort(PortKind.CLUSTER, uplink), protocol << 16 | number, source
+        )
 
     async def send(self, node: int, frame: bytes) -> None:
         """Send a frame to `node`, if the node has a port. The network's faults do not apply."""
-        await self._ask(_SEND, Port(PortKind.NODE, node), frame=frame)
+        await self._ask(_SEND, SwitchPort(PortKind.NODE, node), frame=frame)
 
     async def apply(self, faults: Faults, network: Network = Network.INTERCONNECT) -> None:
         """Replace the current faults of a network with `faults`, all at once."""
@@ -228,23 +232,23 @@ class Switch:
         await self.repeat_faults()
 
     async def _send_faults(self, faults: Faults, network: Network) -> None:
-        nowhere = Port(PortKind.NODE, 0)
+        nowhere = SwitchPort(PortKind.NODE, 0)
         await self._ask(_CLEAR, nowhere)
         for number, group in enumerate(faults.groups, start=1):
             for node in group:
-                await self._ask(_GROUP, Port(PortKind.NODE, node), number)
+                await self._ask(_GROUP, SwitchPort(PortKind.NODE, node), number)
         # ALL is (0, 0) and so comes first: the switch overwrites every pair with that fault.
         for (sender, receiver), fault in sorted(faults.links.items()):
             values = receiver, fault.drop_ppm, fault.delay_us, fault.jitter_us
-            await self._ask(_LINK, Port(PortKind.NODE, sender), *values)
+            await self._ask(_LINK, SwitchPort(PortKind.NODE, sender), *values)
         await self._ask(_COMMIT, nowhere, network)
 
-    async def stats(self) -> dict[Port, PortStats]:
+    async def stats(self) -> dict[SwitchPort, PortStats]:
         """Return the counters of each port."""
         ports = sorted(self._ports, key=lambda port: (port.kind, port.node))
         return {port: await self._ask(_STATS, port) for port in ports}
 
-    async def wait_closed(self) -> Port:
+    async def wait_closed(self) -> SwitchPort:
         """Wait until the far end of a port has closed and return that port, each one once.
 
         Raises SwitchLost when the switch itself ends.
@@ -263,7 +267,7 @@ class Switch:
         await self._process.communicate()
 
     async def _ask(
-        self, kind: int, port: Port, *values: int, fd: int | None = None, frame: bytes = b""
+        self, kind: int, port: SwitchPort, *values: int, fd: int | None = None, frame: bytes = b""
     ) -> PortStats:
         fields = [kind, port.kind, port.node, *values]
         request = _REQUEST.pack(*fields, *[0] * (8 - len(fields)))
@@ -289,7 +293,7 @@ class Switch:
         except TimeoutError as error:
             raise self._lose(f"no answer in {ANSWER_DEADLINE_S} s") from error
 
-    def _note(self, kind: int, port: Port, error: int) -> None:
+    def _note(self, kind: int, port: SwitchPort, error: int) -> None:
         """Raise the switch's error, or update the set of ports."""
         if error == errno.EEXIST:
             raise SsiError(f"node{port.node} has a port on the switch already")
@@ -318,7 +322,7 @@ class Switch:
             return
         kind, port_kind, node, error, *counters = _REPORT.unpack(message)
         if kind == _CLOSED:
-            port = Port(PortKind(port_kind), node)
+            port = SwitchPort(PortKind(port_kind), node)
             self._ports.discard(port)
             self._closed.append(port)
             self._changes.notify()

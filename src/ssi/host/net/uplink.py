@@ -17,7 +17,7 @@ from ssi.common import addresses
 from ssi.common.errors import SsiError
 from ssi.common.wire import Value
 from ssi.host.net.published import UDP, Published
-from ssi.host.net.switch import Port, PortKind, Switch, SwitchLost
+from ssi.host.net.switch import PortKind, Switch, SwitchLost, SwitchPort
 from ssi.host.uml.process import send_kill
 
 logger = logging.getLogger(__name__)
@@ -38,7 +38,7 @@ class PortTaken(SsiError):
 class Uplink(Value):
     """An uplink: its port on the switch, and the address that it serves."""
 
-    port: Port
+    port: SwitchPort
     address: str
     gateway: str
     gateway_mac: str
@@ -46,7 +46,7 @@ class Uplink(Value):
 
 def uplink_of_node(node: int) -> Uplink:
     """Return the uplink of `node`."""
-    port = Port(PortKind.UPLINK, node)
+    port = SwitchPort(PortKind.UPLINK, node)
     return Uplink(port, addresses.node_address(node), addresses.GATEWAY, addresses.GATEWAY_MAC)
 
 
@@ -54,7 +54,7 @@ def uplink_of_cluster(address: str, number: int) -> Uplink:
     """Return one of the uplinks of an address of the cluster."""
     ipv6 = addresses.is_ipv6(address)
     gateway = addresses.CLUSTER_GATEWAY6 if ipv6 else addresses.CLUSTER_GATEWAY
-    port = Port(PortKind.CLUSTER, number)
+    port = SwitchPort(PortKind.CLUSTER, number)
     return Uplink(port, address, gateway, addresses.CLUSTER_GATEWAY_MAC)
 
 

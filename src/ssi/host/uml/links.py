@@ -9,7 +9,7 @@ from pathlib import Path
 from ssi.host.paths import is_plain
 
 
-class Links(contextlib.ExitStack):
+class PlainLinks(contextlib.ExitStack):
     """Symbolic links that last until the end of the block."""
 
     def __init__(self, prefix: Path) -> None:

@@ -17,7 +17,7 @@ from ssi.common.wire import MAX_LINE
 from ssi.host.uml.activity import Activity, read_activity
 from ssi.host.uml.cmdline import NodeSpec, NodeWires, uml_argv
 from ssi.host.uml.console import Console, PipedConsole
-from ssi.host.uml.links import Links
+from ssi.host.uml.links import PlainLinks
 from ssi.host.uml.notify import Notification, NotificationKind, NotifySocket
 from ssi.host.uml.process import UmlProcess
 
@@ -89,7 +89,7 @@ async def run_node(
         wires = NodeWires(
             console.uml_ends, line_end, fence_end, streams_end, network.fileno(), notify.path
         )
-        links = stack.enter_context(Links(spec.uml_dir / spec.umid))
+        links = stack.enter_context(PlainLinks(spec.uml_dir / spec.umid))
         spec = dataclasses.replace(
             spec,
             ramdisk=links.name(spec.ramdisk, "ramdisk"),

@@ -41,7 +41,7 @@ def end_descendants() -> None:
                 os.waitpid(pid, 0)
 
 
-def list_processes() -> list[int]:
+def list_host_pids() -> list[int]:
     """Return the PIDs of all processes."""
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
 
@@ -63,7 +63,7 @@ def group_members(group: int) -> list[int]:
             return os.getpgid(pid) == group
         return True
 
-    return list(read_stats(group, filter(may_belong, list_processes())))
+    return list(read_stats(group, filter(may_belong, list_host_pids())))
 
 
 def list_family(pid: int) -> list[int]:

@@ -79,7 +79,7 @@ class Inbox:
                     raise ProtocolError("more reports than can be read")
                 self._reports.append(data)
             case Given.SIGNAL:
-                self._put_signal(frames.parse_number(data))
+                self._put_signal(frames.parse_frame_number(data))
             case _:
                 raise ProtocolError(f"a frame of kind {kind} with {len(data)} bytes")
         self._changes.notify()

@@ -16,7 +16,7 @@ from ssi.common.errors import BuildError, UsageError
 from ssi.host.build import compiled, installer, overlay, userland
 from ssi.host.build import recipe as recipe_module
 from ssi.host.build.base import tools_artifact
-from ssi.host.build.installer import Installation, Outcome, install, installer_argv
+from ssi.host.build.installer import Installation, InstallerReports, install, installer_argv
 from ssi.host.build.options import BuildOptions
 from ssi.host.build.ramdisk import MANIFEST, Manifest, check_kernel_version, list_libraries
 from ssi.host.build.recipe import read_recipe
@@ -128,8 +128,8 @@ def test_all_copies_of_ssi_share_the_image_of_its_own_recipe(
     assert (there.path, there.all_inputs()) == (here.path, here.all_inputs())
 
 
-def outcome_of(*texts: str) -> Outcome:
-    outcome = Outcome(lambda _: None)
+def outcome_of(*texts: str) -> InstallerReports:
+    outcome = InstallerReports(lambda _: None)
     for text in texts:
         outcome.take(Notification(NotificationKind.USER, text))
     return outcome
@@ -139,7 +139,7 @@ def test_only_the_installers_own_word_is_success() -> None:
     assert outcome_of("ssi-install: format", "ssi-install: installed").done
     assert not outcome_of("installed", "ssi-install: format").done
     assert outcome_of("ssi-install: failed: making it").trouble == "failed: making it"
-    panic = Outcome(lambda _: None)
+    panic = InstallerReports(lambda _: None)
     panic.take(Notification(NotificationKind.PANIC, "oops"))
     assert "oops" in panic.trouble
 

@@ -24,7 +24,7 @@ from ssi.common import totem
 from ssi.common.errors import SsiError
 from ssi.host.build import native
 from ssi.host.net.faults import ALL, Faults
-from ssi.host.net.switch import Port, PortKind, Switch, SwitchLost
+from ssi.host.net.switch import PortKind, Switch, SwitchLost, SwitchPort
 from support.wires import (
     BROADCAST,
     DEADLINE_S,
@@ -88,7 +88,7 @@ def test_drops_frames_with_another_nodes_address_and_counts_them() -> None:
             for sender in (mac(2), mac(3), BROADCAST, bytes(6), GATEWAY):
                 await send(wires[1], frame(mac(2), sender, b"spoofed"))
             await barrier(wires, 1, 2)
-            stats = (await switch.stats())[Port(PortKind.NODE, 1)]
+            stats = (await switch.stats())[SwitchPort(PortKind.NODE, 1)]
             assert (stats.spoofed, stats.frames_in) == (5, 6)
 
     run(test())
@@ -100,7 +100,7 @@ def test_drops_what_is_no_frame(bad: bytes) -> None:
         async with switched(1, 2) as (switch, wires):
             await send(wires[1], bad)
             await barrier(wires, 1, 2)
-            assert (await switch.stats())[Port(PortKind.NODE, 1)].malformed == 1
+            assert (await switch.stats())[SwitchPort(PortKind.NODE, 1)].malformed == 1
 
     run(test())
 
@@ -121,7 +121,7 @@ def test_a_receiver_that_does_not_read_costs_nobody_else() -> None:
             for _ in range(500):  # 30 MB: more than all buffers on the way
                 await send(wires[1], big)
             await barrier(wires, 1, 3)
-            stats = (await switch.stats())[Port(PortKind.NODE, 2)]
+            stats = (await switch.stats())[SwitchPort(PortKind.NODE, 2)]
             assert stats.full > 0
             assert stats.held > 0
             await drain(wires[2], stats.frames_out)
@@ -137,7 +137,7 @@ def test_what_was_held_for_a_slow_receiver_arrives_in_order() -> None:
     async def test() -> None:
         async with switched(1, 2) as (switch, wires):
             sent = 0
-            while not (await switch.stats())[Port(PortKind.NODE, 2)].held:
+            while not (await switch.stats())[SwitchPort(PortKind.NODE, 2)].held:
                 await send(wires[1], frame(mac(2), mac(1), sent.to_bytes(4, "big") + bytes(60000)))
                 sent += 1
             for number in range(sent):
@@ -155,14 +155,14 @@ def datagram(port: int, text: bytes, *, offset: int = 0) -> bytes:
 def test_the_frames_of_the_ring_go_ahead_of_a_flood() -> None:
     async def test() -> None:
         async with switched(1, 2, 3) as (switch, wires):
-            while not (await switch.stats())[Port(PortKind.NODE, 2)].full:
+            while not (await switch.stats())[SwitchPort(PortKind.NODE, 2)].full:
                 for _ in range(500):
                     await send(wires[1], datagram(5000, b"flood"))
             urgent = [datagram(totem.PORT, b"token"), datagram(totem.PORT - 1, b"join")]
             for one in (datagram(totem.PORT, b"a later fragment", offset=1), *urgent):
                 await send(wires[1], one)
             await barrier(wires, 1, 3)
-            for _ in range((await switch.stats())[Port(PortKind.NODE, 2)].frames_out):
+            for _ in range((await switch.stats())[SwitchPort(PortKind.NODE, 2)].frames_out):
                 assert (await receive(wires[2])).endswith(b"flood")
             assert [await receive(wires[2]) for _ in urgent] == urgent
 
@@ -201,7 +201,7 @@ def test_partition_cuts_and_heals() -> None:
             await send(wires[1], frame(BROADCAST, mac(1)))
             assert await receive(wires[2]) == frame(BROADCAST, mac(1))
             await barrier(wires, 4, 3)  # the rest is one group; nothing of node 1 came
-            assert (await switch.stats())[Port(PortKind.NODE, 1)].faulted == 3
+            assert (await switch.stats())[SwitchPort(PortKind.NODE, 1)].faulted == 3
             await switch.apply(Faults())
             await barrier(wires, 1, 3)
 
@@ -216,7 +216,7 @@ def test_drops_everything_at_100_percent_and_only_there() -> None:
                 await send(wires[1], frame(mac(2), mac(1)))
             await barrier(wires, 1, 3)
             await barrier(wires, 3, 2)
-            assert (await switch.stats())[Port(PortKind.NODE, 1)].faulted == 100
+            assert (await switch.stats())[SwitchPort(PortKind.NODE, 1)].faulted == 100
 
     run(test())
 
@@ -271,13 +271,13 @@ def test_reports_a_closed_port_after_its_last_frame() -> None:
         async with switched(1, 2) as (switch, wires):
             await send(wires[2], frame(mac(1), mac(2), b"unread by 1"))
             # With the frame unread, closing makes the switch's next read fail before one succeeds.
-            while not (await switch.stats())[Port(PortKind.NODE, 1)].frames_out:
+            while not (await switch.stats())[SwitchPort(PortKind.NODE, 1)].frames_out:
                 pass
             await send(wires[1], frame(mac(2), mac(1), b"last words"))
             wires[1].close()
-            assert await switch.wait_closed() == Port(PortKind.NODE, 1)
+            assert await switch.wait_closed() == SwitchPort(PortKind.NODE, 1)
             assert (await receive(wires[2]))[14:] == b"last words"
-            assert Port(PortKind.NODE, 1) not in await switch.stats()
+            assert SwitchPort(PortKind.NODE, 1) not in await switch.stats()
 
     run(test())
 
@@ -286,7 +286,7 @@ def test_a_node_can_come_back() -> None:
     async def test() -> None:
         async with switched(1, 2) as (switch, wires):
             wires[1].close()
-            assert await switch.wait_closed() == Port(PortKind.NODE, 1)
+            assert await switch.wait_closed() == SwitchPort(PortKind.NODE, 1)
             with await switch.attach(1) as again:
                 again.setblocking(False)
                 await barrier({1: again, 2: wires[2]}, 1, 2)
@@ -298,11 +298,11 @@ def test_the_end_of_a_port_that_was_replaced_is_not_reported() -> None:
     async def test() -> None:
         async with switched(1, 2) as (switch, wires):
             wires[1].close()
-            while Port(PortKind.NODE, 1) in await switch.stats():
+            while SwitchPort(PortKind.NODE, 1) in await switch.stats():
                 pass
             with await switch.attach(1):
                 wires[2].close()
-                assert await switch.wait_closed() == Port(PortKind.NODE, 2)
+                assert await switch.wait_closed() == SwitchPort(PortKind.NODE, 2)
 
     run(test())
 
@@ -313,7 +313,7 @@ def test_a_detached_port_is_not_reported() -> None:
             await switch.detach(1)
             assert await receive(wires[1]) == b""
             wires[2].close()
-            assert await switch.wait_closed() == Port(PortKind.NODE, 2)
+            assert await switch.wait_closed() == SwitchPort(PortKind.NODE, 2)
 
     run(test())
 
@@ -336,7 +336,7 @@ def framed(*frames: bytes) -> bytes:
 
 async def plug_uplink(switch: Switch, node: int) -> socket.socket:
     ours, theirs = socket.socketpair()
-    await switch.attach_stream(Port(PortKind.UPLINK, node), theirs)
+    await switch.attach_stream(SwitchPort(PortKind.UPLINK, node), theirs)
     ours.setblocking(False)
     return ours
 
@@ -409,12 +409,12 @@ def test_a_slow_node_pauses_its_uplink_and_loses_nothing() -> None:
             with await plug_uplink(switch, 1) as uplink:
                 sent = framed(frame(mac(1), GATEWAY, bytes(60000))) * 300
                 sending = asyncio.create_task(asyncio.get_running_loop().sock_sendall(uplink, sent))
-                while not (await switch.stats())[Port(PortKind.NODE, 1)].held:
+                while not (await switch.stats())[SwitchPort(PortKind.NODE, 1)].held:
                     pass
                 for _ in range(300):
                     assert len(await receive(wires[1])) == 60014
                 await sending
-                assert not (await switch.stats())[Port(PortKind.NODE, 1)].full
+                assert not (await switch.stats())[SwitchPort(PortKind.NODE, 1)].full
 
     run(test())
 
@@ -424,7 +424,7 @@ def test_what_was_held_for_a_slow_uplink_keeps_its_framing() -> None:
         async with switched(1) as (switch, wires):
             with await plug_uplink(switch, 1) as uplink:
                 sent = 0
-                while (await switch.stats())[Port(PortKind.UPLINK, 1)].held < 5:
+                while (await switch.stats())[SwitchPort(PortKind.UPLINK, 1)].held < 5:
                     await send(
                         wires[1], frame(GATEWAY, mac(1), sent.to_bytes(4, "big") + bytes(40000))
                     )
@@ -443,7 +443,7 @@ def test_an_uplink_with_an_impossible_length_is_closed_and_reported(length: int)
         async with switched(1, 2) as (switch, wires):
             with await plug_uplink(switch, 1) as uplink:
                 await send(uplink, length.to_bytes(4, "big") + b"x" * 20)
-                assert await switch.wait_closed() == Port(PortKind.UPLINK, 1)
+                assert await switch.wait_closed() == SwitchPort(PortKind.UPLINK, 1)
                 with contextlib.suppress(ConnectionResetError):
                     assert await receive(uplink) == b""
                 await barrier(wires, 1, 2)
@@ -455,7 +455,7 @@ def test_the_end_of_an_uplink_is_reported() -> None:
     async def test() -> None:
         async with switched(1) as (switch, _):
             (await plug_uplink(switch, 1)).close()
-            assert await switch.wait_closed() == Port(PortKind.UPLINK, 1)
+            assert await switch.wait_closed() == SwitchPort(PortKind.UPLINK, 1)
 
     run(test())
 
@@ -476,7 +476,7 @@ async def direct(switch: Switch, node: int) -> None:
 
 async def plug_way(switch: Switch, number: int) -> socket.socket:
     ours, theirs = socket.socketpair()
-    await switch.attach_stream(Port(PortKind.CLUSTER, number), theirs)
+    await switch.attach_stream(SwitchPort(PortKind.CLUSTER, number), theirs)
     ours.setblocking(False)
     return ours
 
@@ -512,7 +512,7 @@ def test_the_clusters_packets_take_its_own_way_out_and_no_others_do() -> None:
                 await takes(way, wires[2], packet(GATEWAY, mac(2)))
                 await takes(way, wires[2], arp_request(mac(2), HOST))
                 await takes(own, wires[2], packet(GATEWAY, mac(2), source="192.168.50.2"))
-                assert (await switch.stats())[Port(PortKind.NODE, 2)].spoofed == 2
+                assert (await switch.stats())[SwitchPort(PortKind.NODE, 2)].spoofed == 2
 
     run(test())
 
@@ -529,7 +529,7 @@ def test_each_address_of_the_cluster_has_its_way_out() -> None:
                 await takes(way, wires[1], other)
                 await switch.route_address(None, 5)
                 await send(wires[1], other)
-                while not (await switch.stats())[Port(PortKind.NODE, 1)].spoofed:
+                while not (await switch.stats())[SwitchPort(PortKind.NODE, 1)].spoofed:
                     pass
 
     run(test())
@@ -541,7 +541,7 @@ def test_what_comes_for_the_cluster_goes_to_its_director() -> None:
             with await plug_way(switch, 0) as way:
                 sent = [packet(mac(2), CLUSTER_GATEWAY), packet(BROADCAST, CLUSTER_GATEWAY)]
                 await send(way, framed(*sent))
-                while (await switch.stats())[Port(PortKind.CLUSTER, 0)].unknown < 2:
+                while (await switch.stats())[SwitchPort(PortKind.CLUSTER, 0)].unknown < 2:
                     pass  # no node has claimed to be the director
                 for node in (1, 2):
                     await direct(switch, node)
@@ -571,7 +571,7 @@ def test_a_director_that_came_back_is_none() -> None:
             await switch.detach(1)
             with await switch.attach(1), await plug_way(switch, 0) as way:
                 await send(way, framed(packet(mac(1), CLUSTER_GATEWAY)))
-                while not (await switch.stats())[Port(PortKind.CLUSTER, 0)].unknown:
+                while not (await switch.stats())[SwitchPort(PortKind.CLUSTER, 0)].unknown:
                     pass
 
     run(test())
@@ -624,15 +624,15 @@ def test_a_slow_director_pauses_the_clusters_ways_and_another_has_them_go_on() -
             with await plug_way(switch, 0) as way:
                 sent = framed(frame(mac(1), CLUSTER_GATEWAY, bytes(60000))) * 300
                 sending = asyncio.create_task(asyncio.get_running_loop().sock_sendall(way, sent))
-                while not (await switch.stats())[Port(PortKind.NODE, 1)].held:
+                while not (await switch.stats())[SwitchPort(PortKind.NODE, 1)].held:
                     pass
                 await direct(switch, 2)
-                before = (await switch.stats())[Port(PortKind.NODE, 1)].frames_out
-                held = (await switch.stats())[Port(PortKind.NODE, 1)].held
+                before = (await switch.stats())[SwitchPort(PortKind.NODE, 1)].frames_out
+                held = (await switch.stats())[SwitchPort(PortKind.NODE, 1)].held
                 for _ in range(300 - before - held):
                     assert len(await receive(wires[2])) == 60014
                 await sending
-                assert not (await switch.stats())[Port(PortKind.NODE, 1)].full
+                assert not (await switch.stats())[SwitchPort(PortKind.NODE, 1)].full
 
     run(test())
 

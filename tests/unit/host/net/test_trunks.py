@@ -6,7 +6,7 @@ import contextlib
 import os
 
 from ssi.host.net.faults import Faults
-from ssi.host.net.switch import Port, PortKind
+from ssi.host.net.switch import PortKind, SwitchPort
 from support.wires import BROADCAST, DEADLINE_S, GATEWAY, frame, mac, receive, switched
 
 
@@ -34,7 +34,7 @@ def test_a_multicast_reaches_all_nodes_and_crosses_each_trunk_once():
             wires[4].send(sent := frame(BROADCAST, mac(4)))
             assert [await receive(wires[node]) for node in (1, 2, 3)] == 3 * [sent]
             stats = await main.stats()
-            assert [stats[Port(PortKind.TRUNK, one)].frames_out for one in (1, 2)] == [1, 0]
+            assert [stats[SwitchPort(PortKind.TRUNK, one)].frames_out for one in (1, 2)] == [1, 0]
 
     asyncio.run(run())
 
@@ -68,7 +68,7 @@ def test_a_trunk_cannot_send_for_a_detached_node():
         async with star() as (main, wires), asyncio.timeout(DEADLINE_S):
             await main.detach(2)
             wires[2].send(frame(mac(1), mac(2)))
-            while not (await main.stats())[Port(PortKind.TRUNK_IN, 1)].spoofed:
+            while not (await main.stats())[SwitchPort(PortKind.TRUNK_IN, 1)].spoofed:
                 pass
             wires[3].send(allowed := frame(mac(1), mac(3)))
             assert await receive(wires[1]) == allowed

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from ssi.host.net.published import Published
-from ssi.host.net.switch import Port, PortKind
+from ssi.host.net.switch import PortKind, SwitchPort
 from ssi.host.net.uplink import (
     NoUplink,
     PortTaken,
@@ -109,7 +109,7 @@ def test_passt_survives_a_repeated_segment_of_a_handshake() -> None:
                 passt.send_signal(signal.SIGSTOP)
                 wires[3].send(answer)
                 wires[3].send(answer)
-                while (await switch.stats())[Port(PortKind.UPLINK, 3)].frames_out < 2:
+                while (await switch.stats())[SwitchPort(PortKind.UPLINK, 3)].frames_out < 2:
                     pass
                 passt.send_signal(signal.SIGCONT)
                 for _ in range(2):  # passt may read the first question along with the segments
@@ -141,7 +141,7 @@ def test_an_orderly_end_of_passt_is_no_event() -> None:
             async with uplinked(switch, uplink_of_node(1)):
                 closed = asyncio.ensure_future(switch.wait_closed())
             second.kill()
-            assert await closed == Port(PortKind.UPLINK, 2)
+            assert await closed == SwitchPort(PortKind.UPLINK, 2)
 
     run(test())
 
@@ -152,7 +152,7 @@ def test_the_death_of_passt_is_an_event_and_the_node_goes_on() -> None:
         async with switched(1, 2) as (switch, wires), uplinked(switch, uplink_of_node(1)):
             (pid,) = passts()
             os.kill(int(pid), signal.SIGKILL)
-            assert await switch.wait_closed() == Port(PortKind.UPLINK, 1)
+            assert await switch.wait_closed() == SwitchPort(PortKind.UPLINK, 1)
             wires[1].send(mac(2) + mac(1) + b"\x88\xb5")
             assert await receive(wires[2])
 

@@ -105,7 +105,7 @@ def test_input_goes_through_as_credit_allows(running: Serving) -> None:
                 sent, credit = sent + len(part), credit - len(part)
             kind, got = read_frame(line)
             if kind == Reply.CREDIT:
-                credit += frames.parse_number(got)
+                credit += frames.parse_frame_number(got)
             elif kind == Reply.STDOUT:
                 found += got
         line.sendall(frames.encode_frame(Given.END_OF_STDIN))

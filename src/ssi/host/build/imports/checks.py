@@ -8,7 +8,7 @@ import tarfile
 
 from ssi.common.errors import BuildError
 from ssi.host.build.imports.sources import XATTR, read_start
-from ssi.host.build.imports.tree import File, Tree
+from ssi.host.build.imports.tree import Tree, TreeFile
 from ssi.host.build.installer import JOURNAL_MIB, JOURNALS
 
 BLOCK, IN_INODE, POINTERS = 4096, 3864, 500
@@ -60,7 +60,7 @@ class Room:
         self.check(f" up to {info.name!r:.200}")
 
 
-def _read_machine(file: File | None) -> str:
+def _read_machine(file: TreeFile | None) -> str:
     start = read_start(file, 20) if file and file.info.isreg() and file.info.mode & 0o111 else b""
     if len(start) < 20 or not start.startswith(b"\x7fELF"):
         return ""

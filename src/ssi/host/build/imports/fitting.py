@@ -21,7 +21,7 @@ from ssi.host.build.imports import layers
 from ssi.host.build.imports.attributes import keep_attributes
 from ssi.host.build.imports.checks import Room, check_system
 from ssi.host.build.imports.sources import OF_KERNEL, Spool, opened, read_directory
-from ssi.host.build.imports.tree import File, Tree
+from ssi.host.build.imports.tree import Tree, TreeFile
 from ssi.host.disk import is_root_image
 
 OF_ONE_MACHINE = (
@@ -153,7 +153,7 @@ def _fit(tree: Tree, variables: Iterable[str], ours: list[tarfile.TarInfo], spoo
     for name in "etc/passwd", "etc/group":
         tree.anchor(name)
     if not tree.find(KNOWN_PASSWORD):
-        tree.add(File(tarfile.TarInfo(KNOWN_PASSWORD)))
+        tree.add(TreeFile(tarfile.TarInfo(KNOWN_PASSWORD)))
     for name, text in texts.items():
         if data := text.encode(errors="replace"):
             info = tarfile.TarInfo(name)
@@ -161,9 +161,9 @@ def _fit(tree: Tree, variables: Iterable[str], ours: list[tarfile.TarInfo], spoo
             tree.add(spool.store(info, io.BytesIO(data)))
 
 
-def _list_headers(tree: Tree) -> list[tuple[tarfile.TarInfo, File]]:
+def _list_headers(tree: Tree) -> list[tuple[tarfile.TarInfo, TreeFile]]:
     """Return the headers for a tar in which each name stands once, and none behind a link."""
-    names: dict[File, str] = {}
+    names: dict[TreeFile, str] = {}
     headers = []
     for name, file in tree.walk():
         info = copy.copy(file.info)

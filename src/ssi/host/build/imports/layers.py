@@ -14,8 +14,8 @@ from typing import Any
 
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
-from ssi.host.build.imports.sources import Spool, Stream, opened, read_start
-from ssi.host.build.imports.tree import File, Tree
+from ssi.host.build.imports.sources import DigestedStream, Spool, opened, read_start
+from ssi.host.build.imports.tree import Tree, TreeFile
 
 PLATFORM = "linux/amd64"
 MAX_JSON = 16 << 20
@@ -26,7 +26,7 @@ BLOB = re.compile(r"(\./)?(blobs/\w+/\w+|[0-9a-f]{64}(\.tar(\.gz)?|/layer\.tar)?
 _DIGEST = re.compile(r"(?:blobs/sha256/)?([0-9a-f]{64})")
 
 
-class Image(Value):
+class ContainerImage(Value):
     """An image for one platform."""
 
     platform: str
@@ -43,7 +43,7 @@ def is_image(archive: Tree) -> bool:
     return has_index and not any(map(archive.find, ("bin", "etc", "usr")))
 
 
-def _find(archive: Tree, name: str) -> File:
+def _find(archive: Tree, name: str) -> TreeFile:
     file = archive.find(name)
     if not file or not file.info.isreg():
         raise BuildError(f"the image is damaged: {name!r:.200} is missing")
@@ -68,9 +68,9 @@ def _name_platform(table: dict[str, Any]) -> str:
     return platform if variant == "v1" else f"{platform}/{variant}"
 
 
-def _describe(archive: Tree, configuration: str, layers: list[str]) -> Image:
+def _describe(archive: Tree, configuration: str, layers: list[str]) -> ContainerImage:
     table = _read_json(archive, configuration)
-    return Image(
+    return ContainerImage(
         _name_platform(table),
         tuple(map(str, layers)),
         tuple(map(str, table.get("rootfs", {}).get("diff_ids") or ())),
@@ -78,7 +78,7 @@ def _describe(archive: Tree, configuration: str, layers: list[str]) -> Image:
     )
 
 
-def _list_images(archive: Tree, name: str) -> Iterator[Image]:
+def _list_images(archive: Tree, name: str) -> Iterator[ContainerImage]:
     def locate(descriptor: dict[str, str]) -> str:
         kind, digest = descriptor["digest"].split(":")
         return f"blobs/{kind}/{digest}" if archive.find("blobs") else digest
@@ -95,17 +95,19 @@ def _list_images(archive: Tree, name: str) -> Iterator[Image]:
         yield _describe(archive, locate(table["config"]), [*map(locate, table["layers"] or ())])
 
 
-def _list_platform(archive: Tree, name: str, named: dict[str, str] | None) -> Iterator[Image]:
+def _list_platform(
+    archive: Tree, name: str, named: dict[str, str] | None
+) -> Iterator[ContainerImage]:
     """Yield the images of an index's entry. Only the index may name the variant."""
     if not named:
         yield from _list_images(archive, name)
     elif (platform := _name_platform(named)).startswith(PLATFORM):
         yield from (replace(one, platform=platform) for one in _list_images(archive, name))
     else:
-        yield Image(platform)
+        yield ContainerImage(platform)
 
 
-def _read_images(archive: Tree) -> set[Image]:
+def _read_images(archive: Tree) -> set[ContainerImage]:
     """Docker's own list names just the saved images, so it goes before OCI's index."""
     for index in "manifest.json", "index.json":
         if archive.find(index) and (images := {*_list_images(archive, index)}):
@@ -113,7 +115,7 @@ def _read_images(archive: Tree) -> set[Image]:
     raise BuildError("the image is damaged: its manifest is missing")
 
 
-def choose_image(archive: Tree) -> Image:
+def choose_image(archive: Tree) -> ContainerImage:
     """Return the archive's one image that nodes can run, or raise BuildError."""
     try:
         images = _read_images(archive)
@@ -137,14 +139,18 @@ def choose_image(archive: Tree) -> Image:
 
 
 def read_layer(
-    archive: Tree, image: Image, number: int, spool: Spool, admit: Callable[[tarfile.TarInfo], None]
-) -> list[File]:
+    archive: Tree,
+    image: ContainerImage,
+    number: int,
+    spool: Spool,
+    admit: Callable[[tarfile.TarInfo], None],
+) -> list[TreeFile]:
     """Return the files of a layer, or raise BuildError."""
     name = image.layers[number]
     file, of_blob = _find(archive, name), _DIGEST.fullmatch(name)
     of_tar = re.fullmatch("sha256:(.*)", "".join(image.digests[number : number + 1]))
     with opened(file) as source:
-        blob = Stream(source, file.info.size)
+        blob = DigestedStream(source, file.info.size)
         # `umoci insert` writes no end, and a digest proves more.
         files, found = spool.read_tar(
             io.BufferedReader(blob), admit, needs_end=not (of_blob or of_tar)

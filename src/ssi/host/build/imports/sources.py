@@ -23,7 +23,7 @@ from typing import IO, Any, Self
 import zstandard
 
 from ssi.common.errors import BuildError
-from ssi.host.build.imports.tree import File
+from ssi.host.build.imports.tree import TreeFile
 
 CHUNK = 1 << 16
 XATTR = "SCHILY.xattr."
@@ -40,7 +40,7 @@ _UNPACKERS: dict[bytes, Callable[[Any], Any]] = {
 _DAMAGE = tarfile.TarError, EOFError, zlib.error, lzma.LZMAError, zstandard.ZstdError, ValueError
 
 
-class Stream(io.RawIOBase):
+class DigestedStream(io.RawIOBase):
     """At most `size` bytes of `source`, with their digest; then `padding` zeros."""
 
     def __init__(self, source: IO[bytes], size: int = sys.maxsize, padding: int = 0) -> None:
@@ -60,14 +60,14 @@ class Stream(io.RawIOBase):
 
 
 @contextlib.contextmanager
-def opened(file: File) -> Iterator[IO[bytes]]:
+def opened(file: TreeFile) -> Iterator[IO[bytes]]:
     """Yield the host's file at the beginning of the data; other data may follow."""
     with file.place.open("rb") as source:
         source.seek(file.offset)
         yield source
 
 
-def read_start(file: File, most: int) -> bytes:
+def read_start(file: TreeFile, most: int) -> bytes:
     """Return the first bytes of a file."""
     with opened(file) as source:
         return source.read(min(most, file.info.size))
@@ -105,9 +105,9 @@ class Spool:
         self._file = file
         self._place = Path(f"/proc/self/fd/{file.fileno()}")
 
-    def store(self, info: tarfile.TarInfo, data: IO[bytes] | None) -> File:
+    def store(self, info: tarfile.TarInfo, data: IO[bytes] | None) -> TreeFile:
         """Keep a file's data."""
-        file = File(info, self._place, self._file.tell())
+        file = TreeFile(info, self._place, self._file.tell())
         if data:
             shutil.copyfileobj(data, self._file, CHUNK)
             self._file.flush()
@@ -120,14 +120,16 @@ class Spool:
         *,
         needs_end: bool = True,
         may_be_empty: bool = True,
-    ) -> tuple[list[File], str]:
+    ) -> tuple[list[TreeFile], str]:
         """Return the files of a tar, which may be compressed, and the plain tar's digest.
 
         `admit` sees each file before its data is read, and may raise an error.
         """
         start, files = source.peek(8), []
         unpack = next((one for magic, one in _UNPACKERS.items() if start.startswith(magic)), None)
-        plain = Stream(unpack(source) if unpack else source, padding=0 if needs_end else 1024)
+        plain = DigestedStream(
+            unpack(source) if unpack else source, padding=0 if needs_end else 1024
+        )
         with (
             _explaining_damage(),
             tarfile.open(None, "r|", plain, CHUNK, tarinfo=_Header) as tar,
@@ -158,7 +160,7 @@ def _read_attributes(path: Path) -> dict[str, str]:
     }
 
 
-def read_directory(top: Path, admit: Callable[[tarfile.TarInfo], None]) -> Iterator[File]:
+def read_directory(top: Path, admit: Callable[[tarfile.TarInfo], None]) -> Iterator[TreeFile]:
     """Yield the files below `top`, whose owner stands for root; raises OSError."""
     owner, left = top.stat(), [*top.iterdir()]
     with tarfile.open(os.devnull, "w") as tar:  # only describes files, and finds the hard links
@@ -172,5 +174,5 @@ def read_directory(top: Path, admit: Callable[[tarfile.TarInfo], None]) -> Itera
             info.gid *= info.gid != owner.st_gid
             info.pax_headers = _read_attributes(path)
             admit(info)
-            yield File(info, path)
+            yield TreeFile(info, path)
             left += path.iterdir() if info.isdir() else ()

@@ -24,7 +24,7 @@ MAX_PATH = 4000
 
 
 @dataclasses.dataclass(eq=False)
-class File:
+class TreeFile:
     """An inode. Its data begins at `offset` in the host's file `place`."""
 
     info: tarfile.TarInfo
@@ -34,17 +34,17 @@ class File:
 
 @dataclasses.dataclass
 class _Entry:
-    file: File
+    file: TreeFile
     layer: int
     """The last layer that has named this entry, or one below it."""
     children: dict[str, _Entry] = dataclasses.field(default_factory=dict)
 
 
-def make_directory(name: str) -> File:
+def make_tree_directory(name: str) -> TreeFile:
     """Return a directory of root."""
     info = tarfile.TarInfo(name)
     info.type, info.mode, info.mtime = tarfile.DIRTYPE, 0o755, int(time.time())
-    return File(info)
+    return TreeFile(info)
 
 
 def _split(name: str) -> list[str]:
@@ -69,7 +69,7 @@ class Tree:
 
     def __init__(self) -> None:
         self._layer = 0
-        self._top = _Entry(make_directory("."), 0)
+        self._top = _Entry(make_tree_directory("."), 0)
 
     def _look(self, parts: Iterable[str]) -> _Entry | None:
         entry = self._top
@@ -101,14 +101,14 @@ class Tree:
         entry = self._top
         for part in self._resolve(parts):
             if part not in entry.children:
-                entry.children[part] = _Entry(make_directory(part), self._layer)
+                entry.children[part] = _Entry(make_tree_directory(part), self._layer)
             entry = entry.children[part]
             if not entry.file.info.isdir():
                 raise BuildError(f"{'/'.join(parts)!r:.200} is no directory")
             entry.layer = self._layer
         return entry
 
-    def find(self, name: str) -> File | None:
+    def find(self, name: str) -> TreeFile | None:
         """Return the file to which `name` leads."""
         entry = self._look(self._resolve(_split(name)))
         return entry.file if entry else None
@@ -125,7 +125,7 @@ class Tree:
             ]
         return ["/".join(path) for path in found]
 
-    def add(self, file: File) -> None:
+    def add(self, file: TreeFile) -> None:
         """Add a file under its own name. Only a directory over a directory keeps the contents."""
         parts = _split_safely(file.info.name)
         if not parts:
@@ -150,7 +150,7 @@ class Tree:
         if parent := self._look(self._resolve(parents)):
             parent.children.pop(last, None)
 
-    def add_layer(self, files: Iterable[File]) -> None:
+    def add_layer(self, files: Iterable[TreeFile]) -> None:
         """Add a layer. A whiteout hides only what lower layers have made, wherever it stands."""
         self._layer += 1
         whiteouts = []
@@ -189,14 +189,14 @@ class Tree:
             )
             info = tarfile.TarInfo(here + last)
             info.type, info.linkname = tarfile.SYMTYPE, posixpath.relpath(goal, here)
-            self.add(File(info))
+            self.add(TreeFile(info))
 
     def provide(self, name: str) -> None:
         """Have `name` lead to a directory, wherever the root is mounted."""
         self._enter(_split(name))
         self.anchor(name)
 
-    def walk(self) -> Iterator[tuple[str, File]]:
+    def walk(self) -> Iterator[tuple[str, TreeFile]]:
         """Yield all files by names without links, each directory just before its contents."""
         left = [(".", self._top)]
         while left:

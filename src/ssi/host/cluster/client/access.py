@@ -15,7 +15,7 @@ from ssi.common.wire import Message
 from ssi.host.cluster.client.asking import ask_async
 from ssi.host.cluster.client.running import running
 from ssi.host.cluster.faults import parse_fault
-from ssi.host.cluster.requests import A, Add, Answered, Facts, Fault, Net, Remove, Status
+from ssi.host.cluster.requests import A, Add, Answered, Facts, Fault, GetStatus, Net, Remove
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.net.faults import parse_net_change
 from ssi.monitor.access import Access, ClusterEnded, HostFacts, OnOutput
@@ -42,7 +42,7 @@ class HostAccess(Access):
 
     async def run(self, argv: Sequence[str], on_output: OnOutput, *, turn: int = 0) -> None:
         try:
-            status = await self._request(Status())
+            status = await self._request(GetStatus())
         except SsiError as error:
             raise ClusterEnded(f"{self.name} has ended") from error
         if status.paused:

@@ -22,12 +22,12 @@ from ssi.common import wire
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.wire import Message
 from ssi.host.cluster.connection import open_control
-from ssi.host.cluster.remarks import PhaseReached, Remark
+from ssi.host.cluster.remarks import BootProgress, Remark
 from ssi.host.cluster.spec import ClusterPlace
 
 if TYPE_CHECKING:
     from ssi.common.line import Line
-    from ssi.host.cluster.requests import A, Answered, Request
+    from ssi.host.cluster.requests import A, Answered, ControlRequest
 
 UNDO_S = 2.0
 """A client that leaves waits so long for the supervisor to undo an unfinished request."""
@@ -64,7 +64,7 @@ def reach_running(control: Path) -> socket.socket:
         raise NodeLost(f"the cluster is not running ({error.strerror})") from error
 
 
-def encode_request(request: Request, remarks: TextIO) -> bytes:
+def encode_request(request: ControlRequest, remarks: TextIO) -> bytes:
     """Return a request in its wire format."""
     return wire.encode({**request.dump(), "person": remarks.isatty()})
 
@@ -78,7 +78,7 @@ def _interpret(request: Answered[A], message: Message, remarks: TextIO) -> A | N
         # The terminal may be in raw mode for a console, and then adds no carriage return.
         end = "\r\n" if remarks.isatty() else "\n"
         remarks.write(f"ssi: {remark.text}{end}")
-    elif (reached := PhaseReached.match(message)) and reached.phase == "ready":
+    elif (reached := BootProgress.match(message)) and reached.phase == "ready":
         remarks.write(f"node{reached.node} is up\n")
     return None
 

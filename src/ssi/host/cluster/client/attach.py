@@ -14,7 +14,7 @@ from typing import TextIO
 from ssi.common.hostmessages import ConsoleSize
 from ssi.common.line import Line
 from ssi.common.wire import Message
-from ssi.host.cluster.answers import Detached
+from ssi.host.cluster.answers import ConsoleDetached
 from ssi.host.cluster.client.asking import connect, encode_request, wait_answer
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.spec import ClusterPlace
@@ -42,7 +42,7 @@ class ConsoleSession:
         """Tell the node the size of the window."""
         self._line.post(ConsoleSize(rows, columns))
 
-    async def follow(self, show: Callable[[bytes], Awaitable[None]]) -> Detached:
+    async def follow(self, show: Callable[[bytes], Awaitable[None]]) -> ConsoleDetached:
         """Give the output to `show` until the node ends."""
 
         async def on_event(message: Message) -> None:
@@ -65,7 +65,7 @@ def _send_size(session: ConsoleSession) -> None:
             session.resize(size.lines, size.columns)
 
 
-async def _type(session: ConsoleSession) -> Detached:
+async def _type(session: ConsoleSession) -> ConsoleDetached:
     """Send the standard input, up to its end or to the key that detaches."""
     loop, left = asyncio.get_running_loop(), asyncio.Event()
 
@@ -87,10 +87,10 @@ async def _type(session: ConsoleSession) -> Detached:
             await asyncio.sleep(0)
     finally:
         loop.remove_reader(0)
-    return Detached(lost=False)
+    return ConsoleDetached(lost=False)
 
 
-async def _attach(place: ClusterPlace, node: int) -> Detached:
+async def _attach(place: ClusterPlace, node: int) -> ConsoleDetached:
     async with connect(place) as line:
         session = ConsoleSession(line, node, sys.stderr)
         asyncio.get_running_loop().add_signal_handler(signal.SIGWINCH, _send_size, session)
@@ -98,7 +98,7 @@ async def _attach(place: ClusterPlace, node: int) -> Detached:
         return await race(session.follow(_show), _type(session))
 
 
-def attach_console(place: ClusterPlace, node: int) -> Detached:
+def attach_console(place: ClusterPlace, node: int) -> ConsoleDetached:
     """Attach to the console of `node` until the user detaches or the node ends."""
     with raw_terminal():
         return asyncio.run(_attach(place, node))

@@ -11,7 +11,7 @@ from ssi.common.packets import Kind, Packet, Used
 from ssi.host.cluster.client.asking import SupervisorEnded
 
 
-class Ending(NamedTuple):
+class CommandEnd(NamedTuple):
     """How a command has ended."""
 
     status: int | None
@@ -42,11 +42,13 @@ def encode_exec(
     return wire.encode(request) + packets.encode_run(argv, how)
 
 
-def _parse_ending(data: bytes) -> Ending:
+def _parse_ending(data: bytes) -> CommandEnd:
     message = wire.decode(data)
     wire.raise_error(message)
     status = None if message.get("status") is None else wire.get_int(message, "status", 0, 255)
-    return Ending(status, str(message.get("why") or ""), wire.get_int(message, "taken", 0, 2**63))
+    return CommandEnd(
+        status, str(message.get("why") or ""), wire.get_int(message, "taken", 0, 2**63)
+    )
 
 
 class Execution:
@@ -65,7 +67,7 @@ class Execution:
         self._credit = packets.WINDOW
         self._input = bytearray()
         self._ends_input = False
-        self.ending: Ending | None = None
+        self.ending: CommandEnd | None = None
 
     @property
     def wants_input(self) -> bool:

@@ -18,7 +18,7 @@ from ssi.common.errors import NodeLost, SsiError
 from ssi.common.packets import Kind
 from ssi.common.tools import BIN
 from ssi.host.cluster.client.asking import reach_running
-from ssi.host.cluster.client.execution import Ending, Execution, encode_exec
+from ssi.host.cluster.client.execution import CommandEnd, Execution, encode_exec
 
 TAIL_LINES = 30
 WAIT_S = 60.0
@@ -137,7 +137,7 @@ class Job:
             if self.returncode is None:
                 self._connection.sendall(data)
 
-    def _receive(self) -> Ending:
+    def _receive(self) -> CommandEnd:
         """Collect the command's output until its end."""
         while (ending := self._execution.ending) is None:
             received = self._connection.recv(packets.CHUNK)

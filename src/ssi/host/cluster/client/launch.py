@@ -23,7 +23,7 @@ from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.leftovers import GUARD
 from ssi.host.cluster.client.stopping import END_S
 from ssi.host.cluster.disks.halves import split_root
-from ssi.host.cluster.disks.kept import claim_root, locked, settle_disks
+from ssi.host.cluster.disks.kept import claim_root, locked_cluster, settle_disks
 from ssi.host.cluster.key import make_key
 from ssi.host.cluster.liveness import listens, wait_unlocked
 from ssi.host.cluster.requests import Start
@@ -263,7 +263,7 @@ def launch_cluster(
     with contextlib.ExitStack() as undo, contextlib.ExitStack() as held:
         with _uninterrupted():
             place = _make_directory(request.spec.id)
-            lock = held.enter_context(locked(place))
+            lock = held.enter_context(locked_cluster(place))
             if not place.spec.exists():
                 undo.callback(shutil.rmtree, place.state, ignore_errors=True)
         if listens(place):

@@ -19,9 +19,9 @@ from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.wire import Value
 from ssi.host.cluster.client.asking import Conversation, ask, reach_running
 from ssi.host.cluster.client.stopping import END_S
-from ssi.host.cluster.disks.kept import locked
+from ssi.host.cluster.disks.kept import locked_cluster
 from ssi.host.cluster.liveness import holds_lock, is_alive, wait_unlocked
-from ssi.host.cluster.requests import Discard, Status
+from ssi.host.cluster.requests import Discard, GetStatus
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running, remove_runtime
 from ssi.host.cluster.strays import ENDS_WITHIN_S, end_strays, find_holders
 from ssi.host.disk import try_lock
@@ -94,7 +94,7 @@ def discard_cluster(place: ClusterPlace) -> None:
 
 def _claimed(place: ClusterPlace) -> contextlib.AbstractContextManager[object]:
     """Hold the cluster's lock, if the state directory exists, to keep `ssi start` out."""
-    return locked(place) if place.state.is_dir() else contextlib.nullcontext()
+    return locked_cluster(place) if place.state.is_dir() else contextlib.nullcontext()
 
 
 def _remove_runtime(place: ClusterPlace) -> Iterator[Removed]:
@@ -135,7 +135,7 @@ def _answers(place: ClusterPlace) -> bool:
     deadline = time.monotonic() + ANSWERS_WITHIN_S
     while holds_lock(place):
         try:
-            ask(place, Status(), timeout_s=max(0.1, deadline - time.monotonic()))
+            ask(place, GetStatus(), timeout_s=max(0.1, deadline - time.monotonic()))
         except SsiError:
             if time.monotonic() > deadline:
                 return False

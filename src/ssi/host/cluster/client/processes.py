@@ -12,7 +12,7 @@ from ssi.common.errors import SsiError
 from ssi.common.textfile import parse_users
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.running import collect_output
-from ssi.host.cluster.requests import Status
+from ssi.host.cluster.requests import GetStatus
 from ssi.host.cluster.spec import ClusterPlace
 
 TIMEOUT_S = 20.0
@@ -44,7 +44,7 @@ def parse_processes(text: bytes, node: int, users: Mapping[int, str]) -> list[Li
 
 def list_ready(place: ClusterPlace) -> list[int]:
     """Return the nodes of a cluster that are up; raises SsiError if none is."""
-    ready = ask(place, Status()).ready
+    ready = ask(place, GetStatus()).ready
     if not ready:
         raise SsiError(f"no node of cluster {place.id} is up", hint="see `ssi ls -v`")
     return ready

@@ -20,7 +20,7 @@ from ssi.common.errors import SsiError, TimedOut
 from ssi.common.packets import Kind
 from ssi.common.wire import Value
 from ssi.host.cluster.client.asking import reach
-from ssi.host.cluster.client.execution import Ending, Execution, encode_exec
+from ssi.host.cluster.client.execution import CommandEnd, Execution, encode_exec
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.terminal import raw_terminal
 
@@ -158,7 +158,7 @@ class _CommandSession:
             for number, handler in before.items():
                 signal.signal(number, handler)
 
-    def run(self, node: int, argv: list[str]) -> Ending:
+    def run(self, node: int, argv: list[str]) -> CommandEnd:
         """Run `argv` to its end. Raises TimeoutError, NodeLost."""
         manner, terminal = self._manner, None
         if manner.terminal:

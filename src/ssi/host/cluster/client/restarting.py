@@ -12,7 +12,7 @@ from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.audience import Audience
 from ssi.host.cluster.client.options import StartOptions
 from ssi.host.cluster.client.starting import StartedCluster, start_cluster
-from ssi.host.cluster.requests import Publish, Status
+from ssi.host.cluster.requests import GetStatus, Publish
 from ssi.host.cluster.spec import ClusterPlace
 
 
@@ -31,7 +31,7 @@ def restart_cluster(
 
 def _repeat_additions(place: ClusterPlace, before: ClusterStatus, remarks: TextIO | None) -> bool:
     """Publish the ports, and boot the nodes, that the cluster had got since its start."""
-    now, failed = ask(place, Status()), False
+    now, failed = ask(place, GetStatus()), False
     for remove, has, lacks in (True, now, before), (False, before, now):
         if ports := _list_ports(has) - _list_ports(lacks):
             ask(place, Publish(sorted(ports), remove), remarks)

@@ -19,7 +19,7 @@ MAX_ERRORS = 4096
 """Bytes of standard error that make the message of a command that failed."""
 
 
-class Running:
+class RunningCommand:
     """The host's end of one command."""
 
     def __init__(self, line: Line, name: str, remarks: TextIO) -> None:
@@ -53,14 +53,14 @@ async def running(
     remarks: TextIO,
     *,
     terminal: tuple[int, int, str] | None = None,
-) -> AsyncIterator[Running]:
+) -> AsyncIterator[RunningCommand]:
     """Run `argv` on `node`; the command gets SIGHUP when the block ends.
 
     Only a command with a `terminal` (rows, columns, name) has input.
     """
     async with connect(place) as line:
         line.write(encode_exec(node, argv, person=remarks.isatty(), terminal=terminal))
-        command = Running(line, argv[0], remarks)
+        command = RunningCommand(line, argv[0], remarks)
         if not terminal:
             command.execution.write(b"", close=True)
         yield command

@@ -20,7 +20,7 @@ from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.stopping import crash_nodes
 from ssi.host.cluster.disks.kept import INCOMING, list_disks, measure_disks, settle_disks, stopped
 from ssi.host.cluster.liveness import listens
-from ssi.host.cluster.requests import Pause, Status, Steer
+from ssi.host.cluster.requests import GetStatus, Pause, Steer
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.disk import copy_disk, explain_full_disk, sync_paths, try_lock
 from ssi.host.syscalls import exchange
@@ -28,7 +28,7 @@ from ssi.host.syscalls import exchange
 SYNC_S = 120
 
 
-class Snapshot(Value):
+class DiskSnapshot(Value):
     """A snapshot, as `ssi snapshot ls` lists it."""
 
     name: str
@@ -51,10 +51,10 @@ def find(place: ClusterPlace, name: str) -> Path:
     return directory
 
 
-def list_snapshots(place: ClusterPlace) -> list[Snapshot]:
+def list_snapshots(place: ClusterPlace) -> list[DiskSnapshot]:
     """Return a cluster's snapshots, the oldest first."""
     found = (
-        Snapshot(spec.parent.name, spec.stat().st_mtime, measure_disks(spec.parent))
+        DiskSnapshot(spec.parent.name, spec.stat().st_mtime, measure_disks(spec.parent))
         for spec in place.snapshots.glob(f"[!.]*/{place.spec.name}")
     )
     return sorted(found, key=lambda snapshot: snapshot.time)
@@ -101,7 +101,7 @@ def _copy_running(place: ClusterPlace, target: Path, remarks: TextIO | None) -> 
     """Sync the nodes, and copy their disks during a pause; return the pause's length."""
     with Conversation(reach(place)) as steering:
         steering.ask(Steer())
-        status = ask(place, Status())
+        status = ask(place, GetStatus())
         manner = Manner(ramdisk=True, input=False, timeout_s=SYNC_S, remarks=remarks)
         for node in () if status.paused else status.running:
             if failed := run_command(place, node, ["sync"], manner):
@@ -146,7 +146,7 @@ def restore(place: ClusterPlace, name: str, remarks: TextIO | None = None) -> Cl
         )
         (new / place.spec.name).write_text(spec.to_json())
         _sync(new)
-        status = ask(place, Status()) if listens(place) else None
+        status = ask(place, GetStatus()) if listens(place) else None
         if status:
             crash_nodes(place, status.running, remarks)
         place.root.touch()  # the user may have lost the root

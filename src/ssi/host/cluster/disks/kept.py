@@ -21,7 +21,7 @@ INCOMING = "incoming"
 
 
 @contextlib.contextmanager
-def locked(place: ClusterPlace) -> Iterator[int]:
+def locked_cluster(place: ClusterPlace) -> Iterator[int]:
     """Hold the cluster's lock; yields its descriptor, which a child may inherit and hold on."""
     try:
         fd = os.open(place.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -94,7 +94,7 @@ def stopped(place: ClusterPlace) -> Iterator[int]:
     """Keep a stopped cluster from starting during the block; yields the lock of its root."""
     if is_alive(place):
         raise SsiError(f"cluster {place.id} is running, or in use", hint=f"ssi stop {place.id}")
-    with locked(place):
+    with locked_cluster(place):
         list(end_strays(place))
         settle_disks(place)
         root = claim_root(place)

@@ -17,7 +17,7 @@ LEAST = 4 << 20
 EVERY_S = 3.0
 
 
-def explain_full_disk(directory: Path) -> str:
+def describe_shortage(directory: Path) -> str:
     """Return a message if the disk that holds `directory` is full, else an empty string."""
     try:
         disk = os.statvfs(directory)
@@ -34,7 +34,7 @@ async def watch_disk_space(directory: Path, notify: Callable[[str], None]) -> No
     """Call `notify` when the disk fills up, and when it has space again; until cancelled."""
     reported = ""
     while True:
-        now = explain_full_disk(directory)
+        now = describe_shortage(directory)
         if now != reported:
             notify(f"{now}: nodes wait until there is room" if now else "nodes have room again")
         reported = now

@@ -19,45 +19,45 @@ from ssi.common.nodes import FEW
 from ssi.common.tagged import Dispatcher
 from ssi.common.wire import Message, Value
 from ssi.host.cluster.answers import (
-    Answer,
     ClusterStatus,
     ClusterStopped,
-    Detached,
+    ConsoleDetached,
+    ControlAnswer,
     NetFaults,
     NodesBooted,
     NodesCrashed,
     PublishedPorts,
 )
-from ssi.host.cluster.disks.space import explain_full_disk
+from ssi.host.cluster.disks.space import describe_shortage
 from ssi.host.cluster.losses import Loss
-from ssi.host.cluster.remarks import PhaseReached, Remark
+from ssi.host.cluster.remarks import BootProgress, Remark
 from ssi.host.cluster.requests import (
     Add,
     AddOn,
     Attach,
+    ControlRequest,
     Discard,
     Disown,
     Exec,
     Facts,
+    GetStatus,
     Net,
     Publish,
     Remove,
-    Request,
     Start,
-    Status,
     Steer,
     Stop,
 )
 from ssi.host.cluster.supervisor import status
 from ssi.host.cluster.supervisor.decisions.machine import on_faults
 from ssi.host.cluster.supervisor.decisions.starting import StartCancelled, find_joiners
-from ssi.host.cluster.supervisor.owner import Owner
+from ssi.host.cluster.supervisor.owner import OwnerWatch
 from ssi.host.cluster.supervisor.pausing import USER
 from ssi.host.cluster.supervisor.publishing import Publishing
 from ssi.host.cluster.supervisor.sessions import run_console
 from ssi.host.cluster.supervisor.streamline import send_loss, send_packet_notice
 from ssi.host.cluster.supervisor.supervisor import Supervisor
-from ssi.host.cluster.supervisor.testbed import TestBed
+from ssi.host.cluster.supervisor.testbed import TestBedServer
 from ssi.host.net.faults import Faults, render_faults
 from ssi.host.net.published import CLUSTER, Published, select_published
 from ssi.monitor.access import HostFacts
@@ -79,7 +79,7 @@ class _Requester(Value):
     """Whether a user at a terminal reads the client's notices."""
 
 
-class Control:
+class ControlServer:
     """Serves requests to one supervisor."""
 
     def __init__(self, supervisor: Supervisor, publishing: Publishing) -> None:
@@ -94,13 +94,13 @@ class Control:
         self._unreported: dict[int, Loss] = {}
         """The losses that no user at a terminal has seen."""
         supervisor.on_lost = self._on_lost
-        self._requests = Dispatcher[[Line], Awaitable[Answer | None]](Request.TAG)
+        self._requests = Dispatcher[[Line], Awaitable[ControlAnswer | None]](ControlRequest.TAG)
         self._requests.on(Start, self._start)
         self._requests.on(Add, self._add)
         self._requests.on(AddOn, self._add)
         self._requests.on(Remove, self._rm)
         self._requests.on(Stop, self._stop)
-        self._requests.on(Status, self._status)
+        self._requests.on(GetStatus, self._status)
         self._requests.on(Exec, self._exec)
         self._requests.on(Attach, self._console)
         self._requests.on(Net, self._net)
@@ -108,8 +108,8 @@ class Control:
         self._requests.on(Facts, self._facts)
         self._requests.on(Disown, self._disown)
         self._requests.on(Discard, self._discard)
-        self._testbed = TestBed(supervisor, self._requests)
-        self.owner = Owner(supervisor.spec.owner, supervisor.finished)
+        self._testbed = TestBedServer(supervisor, self._requests)
+        self.owner = OwnerWatch(supervisor.spec.owner, supervisor.finished)
 
     async def serve(self, ready: int) -> None:
         """Serve until the cluster ends; write a byte to `ready` once the socket listens."""
@@ -136,11 +136,11 @@ class Control:
 
     async def answer(self, line: Line, request: Message) -> None:
         """Carry out a request, and send the answer; raises SsiError."""
-        name = wire.get_text(request, Request.TAG)
+        name = wire.get_text(request, ControlRequest.TAG)
         if not self._requests.handles(request):
             raise ProtocolError(f"unknown request {name!r:.40}")
         # A console is a user's screen, and `ssi ls` and monitors show losses themselves.
-        if name not in {Attach.KIND, Status.KIND, Facts.KIND, Steer.KIND}:
+        if name not in {Attach.KIND, GetStatus.KIND, Facts.KIND, Steer.KIND}:
             notify = send_packet_notice if name == Exec.KIND else _send_notice
             client = _Requester(partial(notify, line), request.get("person") is True)
             self._clients[line] = client
@@ -198,7 +198,7 @@ class Control:
                 passed[phase] += 1
                 if passed[phase] % FEW == 0 or passed[phase] == len(new):
                     _send_notice(line, f"{passed[phase]} of {len(new)} nodes {STEPS[phase]}")
-            line.post(PhaseReached(node, phase))
+            line.post(BootProgress(node, phase))
 
         wanted = {node: hosts.get(node) or supervisor.hosts.name_of(node) for node in new}
         preparing = asyncio.create_task(
@@ -262,19 +262,19 @@ class Control:
         self._supervisor.finished.set()
         return ClusterStopped(killed)
 
-    async def _disown(self, _: Disown, __: Line) -> Answer:
+    async def _disown(self, _: Disown, __: Line) -> ControlAnswer:
         self.owner.forget()
         for live in self._supervisor.nodes.values():
             live.streams.spare()
-        return Answer()
+        return ControlAnswer()
 
-    async def _discard(self, _: Discard, __: Line) -> Answer:
+    async def _discard(self, _: Discard, __: Line) -> ControlAnswer:
         self.owner.abandon()
-        return Answer()
+        return ControlAnswer()
 
-    async def _status(self, _: Status, __: Line) -> ClusterStatus:
+    async def _status(self, _: GetStatus, __: Line) -> ClusterStatus:
         nodes = sorted(self._supervisor.nodes.items())
-        full_disk = explain_full_disk(self._supervisor.place.state)
+        full_disk = describe_shortage(self._supervisor.place.state)
         return ClusterStatus(
             id=self._supervisor.spec.id,
             started=self._started,
@@ -329,7 +329,7 @@ class Control:
                 send_packet_notice(line, f"the command waits: the cluster is {paused}")
             await live.streams.run(line)
 
-    async def _console(self, request: Attach, line: Line) -> Detached:
+    async def _console(self, request: Attach, line: Line) -> ConsoleDetached:
         answer = await run_console(self._supervisor, request, line)
         loss = self._supervisor.losses.get(request.node)
         if answer.lost and loss:

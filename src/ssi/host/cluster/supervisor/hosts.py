@@ -23,7 +23,7 @@ from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor.chores import attempt, keep_running
 from ssi.host.disk import PRIVATE, make_blank, make_ext4
 from ssi.host.far.link import FarHost, Files, read_files
-from ssi.host.far.messages import Boot
+from ssi.host.far.messages import BootKernel
 from ssi.host.far.placement import MAIN, parse_host
 from ssi.host.net.published import select_published
 from ssi.host.net.switch import Switch
@@ -234,7 +234,7 @@ class Hosts:
         if host.loss or not host.cpus:
             raise SsiError(f"node{node} cannot be started: its host {host.name} was lost")
         kernel, ramdisk = self._images[host.name]
-        order = Boot(
+        order = BootKernel(
             node,
             kernel,
             ramdisk,

@@ -11,7 +11,7 @@ from ssi.common import hostmessages, wire
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.hostmessages import Dying, Fence, FenceRecorded, Heard, Hello, PhaseReached
 from ssi.common.tagged import Dispatcher, M
-from ssi.host.cluster.disks.space import explain_full_disk
+from ssi.host.cluster.disks.space import describe_shortage
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.cluster.supervisor.chores import confined
 from ssi.host.cluster.supervisor.decisions import detection, fencing, life, reports
@@ -25,7 +25,7 @@ logger = logging.getLogger(__name__)
 DRAIN_S = 1.0
 
 
-class Lines:
+class HostLines:
     """Reads what the nodes send."""
 
     def __init__(
@@ -112,7 +112,7 @@ class Lines:
         self._apply(detection.on_heard, witness.member, report, silent)
 
     def _on_dying(self, dying: Dying, node: LiveNode) -> None:
-        reason, full_disk = dying.why[:400], explain_full_disk(self._place.state)
+        reason, full_disk = dying.why[:400], describe_shortage(self._place.state)
         self._apply(life.on_dying, node.member, f"{reason}: {full_disk}" if full_disk else reason)
 
 

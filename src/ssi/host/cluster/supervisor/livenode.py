@@ -14,7 +14,7 @@ from ssi.common.nodes import find_slack
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.cluster.supervisor.decisions.member import Member
 from ssi.host.cluster.supervisor.health import Health
-from ssi.host.cluster.supervisor.streamline import StreamLine
+from ssi.host.cluster.supervisor.streamline import PacketRelay
 from ssi.host.uml.activity import Activity
 from ssi.host.uml.node import VirtualNode
 
@@ -38,7 +38,7 @@ class LiveNode:
 
     member: Member
     virtual: VirtualNode
-    streams: StreamLine
+    streams: PacketRelay
     host: str
     read_clock: Callable[[], float]
     """Omits the cluster's pauses."""

@@ -18,7 +18,7 @@ from ssi.host.cluster.history import append_log
 from ssi.host.cluster.key import read_key
 from ssi.host.cluster.spec import ABANDONED, ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor.chores import keep_running
-from ssi.host.cluster.supervisor.control import Control
+from ssi.host.cluster.supervisor.control import ControlServer
 from ssi.host.cluster.supervisor.hosts import Hosts
 from ssi.host.cluster.supervisor.livenode import LiveNode
 from ssi.host.cluster.supervisor.publishing import Publishing
@@ -54,7 +54,7 @@ async def _run(place: ClusterPlace, ready: int, root: int) -> int:
         supervisor.lines.chores.on(
             Director, lambda said, node: publishing.direct(node.number, said)
         )
-        control = Control(supervisor, publishing)
+        control = ControlServer(supervisor, publishing)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, supervisor.finished.set)
         watch_space = partial(watch_disk_space, place.state, control.notify)
         watching = [

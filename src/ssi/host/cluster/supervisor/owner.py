@@ -9,7 +9,7 @@ import os
 from ssi.host.syscalls import pidfd_open
 
 
-class Owner:
+class OwnerWatch:
     """Ends the cluster when a process has ended."""
 
     def __init__(self, pid: int, finished: asyncio.Event) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from ssi.common.hostmessages import ConsoleSize
 from ssi.common.line import Line
-from ssi.host.cluster.answers import Detached
+from ssi.host.cluster.answers import ConsoleDetached
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.supervisor.decisions.member import Dead
 from ssi.host.cluster.supervisor.supervisor import Supervisor
@@ -13,7 +13,7 @@ from ssi.host.racing import race
 from ssi.host.uml.console import BEHIND
 
 
-async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> Detached:
+async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> ConsoleDetached:
     """Connect `client` with a node's console until the client leaves or the node dies."""
     node = supervisor.find(request.node)
     console = node.virtual.console
@@ -43,4 +43,6 @@ async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> 
     finally:
         console.watchers.discard(show)
     phase = node.member.phase
-    return Detached(lost=node.member.is_gone, reboots=isinstance(phase, Dead) and phase.reboots)
+    return ConsoleDetached(
+        lost=node.member.is_gone, reboots=isinstance(phase, Dead) and phase.reboots
+    )

@@ -23,7 +23,7 @@ from ssi.host.uml.node import VirtualNode
 logger = logging.getLogger(__name__)
 
 
-class StreamLine:
+class PacketRelay:
     """Forwards packets between the commands of one node and their clients."""
 
     def __init__(self, node: VirtualNode) -> None:

@@ -18,12 +18,12 @@ from ssi.common.hostmessages import Fenced
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor.decisions import effects, life, machine, shutdown, starting
-from ssi.host.cluster.supervisor.decisions.state import Site, Start, StartStep, State
+from ssi.host.cluster.supervisor.decisions.state import PendingStart, Site, StartStep, State
 from ssi.host.cluster.supervisor.hosts import Hosts
-from ssi.host.cluster.supervisor.lines import Lines
+from ssi.host.cluster.supervisor.lines import HostLines
 from ssi.host.cluster.supervisor.livenode import LiveNode
 from ssi.host.cluster.supervisor.pausing import Pausing
-from ssi.host.cluster.supervisor.streamline import StreamLine
+from ssi.host.cluster.supervisor.streamline import PacketRelay
 from ssi.host.net.datagram import render_datagram
 from ssi.host.net.switch import Switch
 
@@ -50,7 +50,7 @@ class Supervisor:
         self.state = State(spec, key, str(self.place.logs))
         self.changes = Changes()
         self.nodes: dict[int, LiveNode] = {}
-        self.lines = Lines(self.state, self.apply, self.nodes, self.place)
+        self.lines = HostLines(self.state, self.apply, self.nodes, self.place)
         self.pausing = Pausing(self.state, self.apply, self.nodes, hosts)
         self.losses: dict[int, Loss] = {}
         """Nodes that were lost unasked, until they are added again or removed."""
@@ -103,7 +103,7 @@ class Supervisor:
         """
         names = {node: self.hosts.name_of(node) for node in nodes}
         sites = {node: Site(name, self.hosts.count_cpus(name)) for node, name in names.items()}
-        start = Start(sorted(nodes))
+        start = PendingStart(sorted(nodes))
         self.apply(starting.on_start, start, sites)
         cancel.add_done_callback(lambda _: self.changes.notify())
         await self.changes.wait_for(lambda: start.step is StartStep.DONE or cancel.done())
@@ -167,7 +167,7 @@ class Supervisor:
                 self.losses[node] = Loss(node, time.time(), why)
                 logger.warning("%s", self.losses[node])
                 self.on_lost(self.losses[node])
-            case effects.Note(text, level):
+            case effects.WriteLog(text, level):
                 logger.log(level, "%s", text)
             case effects.Finish():
                 self.finished.set()
@@ -186,7 +186,7 @@ class Supervisor:
         status = 0
         try:
             async with hosts.run_node(node, self.state.token_ms) as virtual:
-                live = LiveNode(member, virtual, StreamLine(virtual), host, hosts.read_clock)
+                live = LiveNode(member, virtual, PacketRelay(virtual), host, hosts.read_clock)
                 self.nodes[node] = live
                 self.losses.pop(node, None)
                 self.apply(life.on_launched, node, has_disk=has_disk)

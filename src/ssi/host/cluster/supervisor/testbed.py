@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable
 
 from ssi.common import wire
 from ssi.common.errors import Busy, NodeLost, SsiError, TimedOut
-from ssi.common.hostmessages import Inject, ListTasks, NodeFaults, Reply
+from ssi.common.hostmessages import Inject, ListTasks, NodeFaults, OrderReply
 from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher, Tagged
-from ssi.host.cluster.answers import Answer, TaskStacks
+from ssi.host.cluster.answers import ControlAnswer, TaskStacks
 from ssi.host.cluster.faults import Injected, find_target
-from ssi.host.cluster.requests import Fault, Pause, Steer, Tasks
+from ssi.host.cluster.requests import Fault, GetStacks, Pause, Steer
 from ssi.host.cluster.supervisor.livenode import LiveNode
 from ssi.host.cluster.supervisor.pausing import DEBUGGER, SNAPSHOT, USER
 from ssi.host.cluster.supervisor.supervisor import Supervisor
@@ -30,11 +30,11 @@ INJECT_S = 90.0
 TASKS_S = 10.0
 
 
-class TestBed:
+class TestBedServer:
     """Serves its share of the control socket's requests."""
 
     def __init__(
-        self, supervisor: Supervisor, requests: Dispatcher[[Line], Awaitable[Answer | None]]
+        self, supervisor: Supervisor, requests: Dispatcher[[Line], Awaitable[ControlAnswer | None]]
     ) -> None:
         self._supervisor = supervisor
         self._pausing = supervisor.pausing
@@ -43,14 +43,14 @@ class TestBed:
         """The changes since the last healing, each with its block and the boot that it is for."""
         self._injecting = asyncio.Lock()
         self._serials = itertools.count(1)
-        self._replies: dict[tuple[int, int], Reply | None] = {}
+        self._replies: dict[tuple[int, int], OrderReply | None] = {}
         """By node and serial number; None while the reply is awaited."""
         self._steerer = ""
-        supervisor.lines.chores.on(Reply, self._on_reply)
+        supervisor.lines.chores.on(OrderReply, self._on_reply)
         requests.on(Fault, self._fault)
         requests.on(Pause, self._pause)
         requests.on(Steer, self._steer)
-        requests.on(Tasks, self._tasks)
+        requests.on(GetStacks, self._tasks)
 
     @property
     def injected(self) -> Injected:
@@ -59,7 +59,7 @@ class TestBed:
         nodes = {one.number: one.faults for one in living if one.faults != NodeFaults()}
         return Injected(self._network, nodes)
 
-    def _on_reply(self, reply: Reply, live: LiveNode) -> None:
+    def _on_reply(self, reply: OrderReply, live: LiveNode) -> None:
         if (live.number, reply.serial) in self._replies:
             self._replies[live.number, reply.serial] = reply
             self._supervisor.changes.notify()
@@ -84,7 +84,7 @@ class TestBed:
             hint=f"if its event loop stands still, `ssi logs {node}` shows where",
         )
 
-    async def _tasks(self, request: Tasks, _: Line) -> TaskStacks:
+    async def _tasks(self, request: GetStacks, _: Line) -> TaskStacks:
         return TaskStacks(
             await self._order(self._supervisor.find(request.node), ListTasks, TASKS_S)
         )
@@ -146,7 +146,7 @@ class TestBed:
         if state.starts or not all(member.is_ready for member in state.members.values()):
             raise Busy("a node boots or leaves", hint="try again in a moment")
 
-    async def _pause(self, request: Pause, _: Line) -> Answer:
+    async def _pause(self, request: Pause, _: Line) -> ControlAnswer:
         if request.paused:
             self._check_calm()
             await self._pausing.hold(USER)
@@ -154,7 +154,7 @@ class TestBed:
             await self._pausing.release(USER)
             self._pausing.refuse()
         logger.info("the cluster %s", "is paused" if request.paused else "goes on")
-        return Answer()
+        return ControlAnswer()
 
     async def _steer(self, request: Steer, line: Line) -> None:
         self._check_calm()
@@ -162,13 +162,13 @@ class TestBed:
             self._pausing.refuse()
         holder = self._steerer = DEBUGGER if request.debugged else SNAPSHOT
         try:
-            await line.send(Answer())
+            await line.send(ControlAnswer())
             async for message in line.messages():
                 if wire.load(Pause, message).paused:
                     await self._pausing.hold(holder, request.debugged or 0)
                 else:
                     await self._pausing.release(holder)
-                await line.send(Answer())
+                await line.send(ControlAnswer())
         finally:
             self._steerer = ""
             await self._pausing.release(holder)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from ssi.common.events import Event, Kind
+from ssi.common.events import Event, EventKind
 from ssi.common.nodes import NodeNumber, fold_nodes
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Record
@@ -30,16 +30,19 @@ class Timeline(Record):
         timeline, last = self, before.last
         for one in now.transitions:
             if one.number > last and one.is_simple:
-                kind, how = Kind.NODEDOWN, "died" if one.now is NodeState.KCLEANUP else "leaves"
+                kind, how = (
+                    EventKind.NODEDOWN,
+                    "died" if one.now is NodeState.KCLEANUP else "leaves",
+                )
                 if one.now is NodeState.UP:
-                    kind, how = Kind.NODEUP, "is up"
+                    kind, how = EventKind.NODEUP, "is up"
                 text = f"node{one.node} {how}; members: {fold_nodes(now.members) or 'none'}"
                 timeline = timeline.add(Event(0, one.time, one.view, kind, one.node, text))
         node, former = now.init_node, before.init_node
         if node and former and node != former:
             text = f"node{node} took over init and the cluster addresses from node{former}"
             time = now.transitions[-1].time
-            return timeline.add(Event(0, time, now.number, Kind.TAKEOVER, node, text, former))
+            return timeline.add(Event(0, time, now.number, EventKind.TAKEOVER, node, text, former))
         return timeline
 
     def follow_runs(self, before: Runs, now: Services, view: View) -> Timeline:
@@ -54,7 +57,7 @@ class Timeline(Record):
         text = f"node{node} took over {new.program.path} from node{former}"
         # The program has ended, or its node has.
         time = max(new.slot.last_died, view.nodes[former].since if former in view.nodes else 0.0)
-        return self.add(Event(0, time, view.number, Kind.TAKEOVER, node, text, former))
+        return self.add(Event(0, time, view.number, EventKind.TAKEOVER, node, text, former))
 
     def add(self, event: Event) -> Timeline:
         """Return the timeline with `event`, which gets the next number."""
@@ -76,4 +79,4 @@ class RecordMove(Operation[Timeline], kind="move"):
     def apply(self, now: Timeline, view: View) -> Timeline:
         node, former, pid = self.node, self.former, self.pid
         text = f"{self.name} ({pid}) moved from node{former} to node{node}"
-        return now.add(Event(0, self.time, view.number, Kind.MOVE, node, text, former, pid))
+        return now.add(Event(0, self.time, view.number, EventKind.MOVE, node, text, former, pid))

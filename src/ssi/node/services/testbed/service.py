@@ -11,7 +11,7 @@ from typing import Any
 
 from ssi.common import wire
 from ssi.common.errors import SsiError
-from ssi.common.hostmessages import Inject, ListTasks, NodeFaults, Reply, Resumed
+from ssi.common.hostmessages import Inject, ListTasks, NodeFaults, OrderReply, Resumed
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.base.tasks import Tasks
@@ -41,7 +41,7 @@ class TestBed:
         self._faults = wire.load(NodeFaults, saved)
         clocks.skew_s = self._faults.skew_s
         host.on(Inject, self._on_inject)
-        host.on(ListTasks, lambda order: host.send(Reply(order.serial, render_stacks())))
+        host.on(ListTasks, lambda order: host.send(OrderReply(order.serial, render_stacks())))
         host.on(Resumed, lambda message: step_clock(message.paused_s))
         cluster.on_change.append(self._on_change)
 
@@ -63,9 +63,9 @@ class TestBed:
             # The host takes a failed order for not carried out at all.
             with contextlib.suppress(OSError, SsiError):
                 await self._change(before)
-            self._host.send(Reply(order.serial, str(error), failed=True))
+            self._host.send(OrderReply(order.serial, str(error), failed=True))
         else:
-            self._host.send(Reply(order.serial))
+            self._host.send(OrderReply(order.serial))
 
     async def _change(self, new: NodeFaults) -> None:
         async with self._changing:

@@ -11,7 +11,7 @@ from ssi.common.errors import Busy, NodeLost, ProtocolError, SsiError, TimedOut
 from ssi.host.cluster.answers import NodesBooted
 from ssi.host.cluster.client import asking
 from ssi.host.cluster.connection import open_control
-from ssi.host.cluster.requests import Add, AddOn, Status
+from ssi.host.cluster.requests import Add, AddOn, GetStatus
 from support.scripted import make_row
 
 UP = {"is": "phase", "node": 3, "phase": "ready"}
@@ -51,7 +51,7 @@ def test_the_status_of_the_first_version(scripted, ask):
     booting = make_row(2, state="ring", init_node=None)
     del booting["host"]
     scripted.answer("status", id=10001, started=1.5, nodes=[booting])
-    status = ask(Status())
+    status = ask(GetStatus())
     assert (status.running, status.ready, status.nodes[0].host) == ([2], [], "localhost")
     assert not any([status.paused, status.lost, status.published, status.owner])
 
@@ -66,20 +66,20 @@ def test_an_error_keeps_its_type_and_hint(scripted, ask):
 def test_a_wrong_answer_is_refused(scripted, ask):
     scripted.answer("status", started=1, nodes=[make_row("1")])
     with pytest.raises(ProtocolError, match="'node'"):
-        ask(Status())
+        ask(GetStatus())
 
 
 @pytest.mark.parametrize("last", [b"", b'{"is": "do'])
 def test_the_supervisor_ends_before_its_answer(scripted, ask, last):
     scripted.scripts["status"] = lambda caller: caller.wfile.write(last)
     with pytest.raises(NodeLost, match="ended during the request"):
-        ask(Status())
+        ask(GetStatus())
 
 
 def test_no_supervisor(scripted, ask):
     scripted.end()
     with pytest.raises(SsiError, match=r"10001 has no supervisor \(Connection refused") as caught:
-        ask(Status())
+        ask(GetStatus())
     assert caught.value.exit_status == 1
 
 
@@ -92,7 +92,7 @@ def test_events_do_not_prolong_a_timeout(scripted):
     for script in chatter, lambda caller: caller.wait_gone():
         scripted.scripts["status"] = script
         with pytest.raises(TimedOut, match="did not answer"):
-            asking.ask(scripted.place, Status(), timeout_s=0.1)
+            asking.ask(scripted.place, GetStatus(), timeout_s=0.1)
 
 
 def test_an_interrupted_client_waits_until_its_request_is_undone(scripted):
@@ -116,4 +116,4 @@ def test_an_interrupted_client_waits_until_its_request_is_undone(scripted):
 def test_a_state_directory_too_deep_for_a_socket(scripted, empty_home):
     (deep := empty_home / ("deep" * 40)).symlink_to(scripted.place.state)
     with asking.Conversation(open_control(deep / "run/control")) as conversation:
-        assert conversation.ask(Status()).running == [1, 2]
+        assert conversation.ask(GetStatus()).running == [1, 2]

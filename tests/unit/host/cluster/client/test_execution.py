@@ -12,7 +12,7 @@ import pytest
 from ssi.common import packets, wire
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.packets import CHUNK, WINDOW, Kind, Packet
-from ssi.host.cluster.client.execution import Ending, Execution
+from ssi.host.cluster.client.execution import CommandEnd, Execution
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.running import running
 from ssi.testing import Job
@@ -46,7 +46,7 @@ def test_a_read_may_begin_anywhere_even_at_a_brace():
     stream += packets.encode_object(Kind.ENDED, {"status": 3, "why": "", "taken": 7})
     execution = Execution([].append)
     events = [event for byte in stream for event in execution.receive(bytes([byte]))]
-    assert (events, execution.ending) == ([(Kind.STDERR, b"{}"), "full"], Ending(3, "", 7))
+    assert (events, execution.ending) == ([(Kind.STDERR, b"{}"), "full"], CommandEnd(3, "", 7))
 
 
 def by_descriptors(place, given):

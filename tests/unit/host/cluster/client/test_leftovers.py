@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from ssi.common.errors import SsiError
-from ssi.host.cluster.client.launch import locked
 from ssi.host.cluster.client.leftovers import forget_kept, remove_leftovers
+from ssi.host.cluster.disks.kept import locked_cluster
 from ssi.host.cluster.spec import ClusterPlace, make_runtime
 from ssi.host.cluster.strays import find_strays
 
@@ -85,7 +85,7 @@ def test_a_crashed_cluster_loses_its_processes_and_sockets_and_keeps_its_root() 
 def test_a_running_cluster_is_left_alone() -> None:
     with process(uml_word(PLACE)) as pid:
         make(PLACE, groups=f"{pid}\n")
-        with locked(PLACE):
+        with locked_cluster(PLACE):
             assert remove() == []
         assert is_alive(pid)
         assert PLACE.runtime.exists()
@@ -122,7 +122,7 @@ def test_a_kernel_that_has_the_root_open_is_found_without_any_run_time_file() ->
     assert kernel.stdout is not None
     try:
         kernel.stdout.readline()
-        with locked(PLACE):
+        with locked_cluster(PLACE):
             assert remove() == []
         assert remove() == [f"process group {kernel.pid} of a node"]
         assert kernel.wait(timeout=10) == -signal.SIGKILL
@@ -144,7 +144,7 @@ def test_a_group_of_another_running_cluster_lives() -> None:
     with process(uml_word(PLACE)) as pid:
         make(PLACE, groups=f"{pid}\n")
         make(other, groups=f"{pid}\n")
-        with locked(other):
+        with locked_cluster(other):
             remove()
             assert is_alive(pid)
 
@@ -188,7 +188,7 @@ def test_unfinished_files_and_starts_go() -> None:
 def test_a_copy_under_way_is_left_alone() -> None:
     PLACE.logs.mkdir(parents=True)
     (PLACE.state / "root.img.partial").touch()
-    with locked(PLACE):
+    with locked_cluster(PLACE):
         assert remove() == []
     assert (PLACE.state / "root.img.partial").exists()
 
@@ -206,7 +206,7 @@ def test_kept_roots_are_forgotten_on_request() -> None:
 
 def test_the_root_of_a_running_cluster_is_not_forgotten() -> None:
     make(PLACE)
-    with locked(PLACE):
+    with locked_cluster(PLACE):
         assert list(forget_kept(None)) == []
         with pytest.raises(SsiError, match="is running"):
             list(forget_kept(10001))
@@ -221,7 +221,7 @@ def test_a_cluster_that_kept_nothing_is_an_error() -> None:
 def test_force_ends_a_supervisor_that_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ssi.host.cluster.client.leftovers.ANSWERS_WITHIN_S", 0.3)
     make(PLACE)
-    with locked(PLACE) as lock:
+    with locked_cluster(PLACE) as lock:
         words = ["-c", SLEEP, "-m", "ssi.host.cluster.guard", "10001", str(lock)]
         hung = subprocess.Popen([sys.executable, *words], pass_fds=[lock])
     try:
@@ -239,6 +239,6 @@ def test_force_ends_a_supervisor_that_hangs(monkeypatch: pytest.MonkeyPatch) -> 
 def test_force_leaves_others_who_hold_the_lock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ssi.host.cluster.client.leftovers.ANSWERS_WITHIN_S", 0.1)
     make(PLACE)
-    with locked(PLACE):
+    with locked_cluster(PLACE):
         assert remove(force=True) == []
     assert PLACE.runtime.exists()

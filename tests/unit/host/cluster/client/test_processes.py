@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ssi.cli.kill import parse_pid
-from ssi.cli.ps import render_time
+from ssi.cli.ps import render_cpu_time
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.signals import parse_signal
 from ssi.common.textfile import parse_users
@@ -35,7 +35,7 @@ def test_refuses(wrong: dict[str, object]) -> None:
 
 
 def test_times_are_minutes_and_seconds() -> None:
-    assert [render_time(time_s) for time_s in (0, 61.9, 6000)] == ["0:00", "1:01", "100:00"]
+    assert [render_cpu_time(time_s) for time_s in (0, 61.9, 6000)] == ["0:00", "1:01", "100:00"]
 
 
 @pytest.mark.parametrize(

@@ -19,13 +19,13 @@ from ssi.common.addresses import NETWORK6, pack
 from ssi.common.errors import SsiError
 from ssi.host.cluster.supervisor.publishing import Publishing
 from ssi.host.net.published import UDP, Published
-from ssi.host.net.switch import Port, PortKind, Switch
+from ssi.host.net.switch import PortKind, Switch, SwitchPort
 from ssi.host.net.uplink import NoUplink, PortTaken
 from support.wires import has_ipv6, mac, receive, switched
 
 needs_passt = pytest.mark.skipif(not shutil.which("passt"), reason="apt-get install passt")
 ADDRESS, ADDRESS6 = "192.168.50.222", f"{NETWORK6}222"
-WAY = Port(PortKind.CLUSTER, 1)
+WAY = SwitchPort(PortKind.CLUSTER, 1)
 """The way out of the first port that is published."""
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from ssi.common.changes import Changes
 from ssi.common.wire import Message
-from ssi.host.cluster.answers import Detached
+from ssi.host.cluster.answers import ConsoleDetached
 from ssi.host.cluster.requests import Attach, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.supervisor.decisions.member import Dead, Member, Running
 from ssi.host.cluster.supervisor.sessions import run_console
@@ -50,5 +50,5 @@ def test_the_session_ends_with_its_node(*, reboots: bool) -> None:
         await asyncio.Event().wait()
 
     answer = asyncio.run(run_console(supervisor, Attach(1, past=False), Mock(messages=stay)))
-    assert answer == Detached(lost=True, reboots=reboots)
+    assert answer == ConsoleDetached(lost=True, reboots=reboots)
     assert not node.virtual.console.watchers

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 from ssi.common import packets, wire
 from ssi.common.hostmessages import ResetStreams
 from ssi.common.packets import Kind, Packet, Parser
-from ssi.host.cluster.supervisor.streamline import StreamLine
+from ssi.host.cluster.supervisor.streamline import PacketRelay
 
 MARK = b"m" * packets.MARK_BYTES
 
@@ -29,7 +29,7 @@ def run_one(*, from_client: list[bytes], from_node: bytes) -> tuple[Mock, list[P
     client = make_line(packets.encode_run(["true"], {}), *from_client)
 
     async def run() -> None:
-        line = StreamLine(node)
+        line = PacketRelay(node)
         asyncio.get_running_loop().call_later(0.01, line.begin, MARK)
         await line.run(client)
         await asyncio.sleep(0.02)

@@ -5,7 +5,7 @@ import asyncio
 from unittest.mock import Mock
 
 from ssi.common import wire
-from ssi.common.hostmessages import Inject, NodeFaults, Reply
+from ssi.common.hostmessages import Inject, NodeFaults, OrderReply
 from ssi.node.services.testbed import service
 
 
@@ -21,6 +21,6 @@ def test_the_first_half_of_a_failed_order_is_undone(tmp_path, monkeypatch):
         await bed._inject(Inject(2, NodeFaults(skew_s=60.0, disk_fails=True)))
 
     asyncio.run(inject())
-    assert replies == [Reply(1), Reply(2, "no disk", failed=True)]
+    assert replies == [OrderReply(1), OrderReply(2, "no disk", failed=True)]
     assert sum(steps_s) == clocks.skew_s == 5
     assert wire.load(NodeFaults, wire.decode(service.RECORD.read_bytes())) == NodeFaults(skew_s=5.0)

@@ -13,7 +13,7 @@ from ssi.common import totem
 from ssi.common.hostmessages import Heard
 from ssi.common.nodes import find_slack, fold_nodes
 from ssi.host.cluster.supervisor.decisions import life
-from ssi.host.cluster.supervisor.decisions.effects import Note, TellCorosync
+from ssi.host.cluster.supervisor.decisions.effects import TellCorosync, WriteLog
 from ssi.host.cluster.supervisor.decisions.member import Member
 from ssi.host.cluster.supervisor.decisions.state import State
 from ssi.host.uml.activity import Activity
@@ -36,7 +36,7 @@ def on_heard(state: State, witness: Member, report: Heard, silent: Mapping[int, 
     for decision in decisions:
         if decision.why:
             misses = f"node{witness.number} misses node {fold_nodes(silent)}"
-            state.emit(Note(f"{misses}: killing node{decision.node}, as {decision.why}"))
+            state.emit(WriteLog(f"{misses}: killing node{decision.node}, as {decision.why}"))
             life.kill(state, state.members[decision.node], decision.why)
         else:
             gone.add(decision.node)

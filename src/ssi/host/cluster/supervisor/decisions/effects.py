@@ -55,7 +55,7 @@ class ReportLoss(Value):
     why: str
 
 
-class Note(Value):
+class WriteLog(Value):
     """Write a line to the supervisor's log."""
 
     text: str
@@ -66,4 +66,4 @@ class Finish(Value):
     """End the cluster."""
 
 
-Effect = Launch | Kill | Forget | Tell | TellCorosync | KeepApart | ReportLoss | Note | Finish
+Effect = Launch | Kill | Forget | Tell | TellCorosync | KeepApart | ReportLoss | WriteLog | Finish

@@ -12,7 +12,7 @@ import logging
 from ssi.common.arbiter import Verdict
 from ssi.common.hostmessages import Fence, Fenced, FenceRecorded
 from ssi.host.cluster.supervisor.decisions import life
-from ssi.host.cluster.supervisor.decisions.effects import Note, Tell
+from ssi.host.cluster.supervisor.decisions.effects import Tell, WriteLog
 from ssi.host.cluster.supervisor.decisions.member import Member
 from ssi.host.cluster.supervisor.decisions.state import FenceStep, OpenFence, State
 from ssi.host.cluster.supervisor.decisions.suspects import CUT_OFF
@@ -62,7 +62,7 @@ def _is_for_earlier_boot(state: State, request: Fence) -> bool:
 
 
 def _note(state: State, requester: int, victim: int, verdict: str) -> None:
-    state.emit(Note(f"node{requester} asks to fence node{victim}: {verdict}"))
+    state.emit(WriteLog(f"node{requester} asks to fence node{victim}: {verdict}"))
 
 
 def _check_next_boot(state: State, fence: OpenFence) -> None:
@@ -107,6 +107,6 @@ def _check_record(state: State, fence: OpenFence) -> None:
         if not state.is_due(fence.until_s):
             return
         text = f"node{node} does not report that it has fenced node{victim}"
-        state.emit(Note(text, logging.WARNING))
+        state.emit(WriteLog(text, logging.WARNING))
         state.arbiter.recorded(node, victim)
     fence.step = FenceStep.DONE

@@ -13,7 +13,7 @@ from typing import Concatenate, ParamSpec, Protocol
 
 from ssi.common.arbiter import Order
 from ssi.host.cluster.supervisor.decisions import detection, fencing, life, shutdown, starting
-from ssi.host.cluster.supervisor.decisions.effects import Effect, Note, Tell
+from ssi.host.cluster.supervisor.decisions.effects import Effect, Tell, WriteLog
 from ssi.host.cluster.supervisor.decisions.state import State
 from ssi.host.net.faults import Faults
 
@@ -74,7 +74,7 @@ def _give_orders(state: State) -> None:
     for node, journals in state.journals.orders():
         state.emit(Tell(node, journals))
     for node, order in state.arbiter.orders():
-        state.emit(Note(f"node{node}: {order.value.KIND}"))
+        state.emit(WriteLog(f"node{node}: {order.value.KIND}"))
         state.emit(Tell(node, order.value))
         if order is Order.ADMIT:
             state.admitted_s[node] = state.now_s

@@ -22,7 +22,7 @@ from ssi.common.hostmessages import (
     Trouble,
 )
 from ssi.host.cluster.supervisor.decisions import life
-from ssi.host.cluster.supervisor.decisions.effects import Note, Tell
+from ssi.host.cluster.supervisor.decisions.effects import Tell, WriteLog
 from ssi.host.cluster.supervisor.decisions.member import Member, Stage
 from ssi.host.cluster.supervisor.decisions.state import State
 
@@ -37,7 +37,7 @@ def on_hello(state: State, member: Member, hello: Hello) -> None:
     if state.spec.disks == 1:  # the mirror's leader needs no orders
         state.exports.greeted(node, member.boot, has_disk=member.has_disk)
     if hello.restarted:
-        state.emit(Note(f"node{node}: its daemon was restarted", logging.WARNING))
+        state.emit(WriteLog(f"node{node}: its daemon was restarted", logging.WARNING))
         state.journals.on_lost(node)
         _repeat_orders(state, node)
 
@@ -99,7 +99,7 @@ def on_ring(state: State, member: Member, ring: RingChanged) -> None:
 def on_trouble(state: State, member: Member, trouble: Trouble) -> None:
     """The node cannot go on by itself."""
     member.trouble = trouble.text[:400]
-    state.emit(Note(f"node{member.number}: {member.trouble}", logging.WARNING))
+    state.emit(WriteLog(f"node{member.number}: {member.trouble}", logging.WARNING))
     if member.is_leaving and not state.is_stopping:
         # The node is stuck, and in a reboot the other nodes wait for its end.
         life.kill(state, member)

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from ssi.common.hostmessages import LeaveCluster
 from ssi.common.nodes import FEW, fold_nodes
 from ssi.host.cluster.supervisor.decisions import life, starting
-from ssi.host.cluster.supervisor.decisions.effects import Finish, Note, ReportLoss
+from ssi.host.cluster.supervisor.decisions.effects import Finish, ReportLoss, WriteLog
 from ssi.host.cluster.supervisor.decisions.member import Member, Stage
-from ssi.host.cluster.supervisor.decisions.state import Reboot, Start, StartStep, State
+from ssi.host.cluster.supervisor.decisions.state import PendingStart, Reboot, StartStep, State
 
 STOPPING_S = 60.0
 
@@ -66,10 +66,10 @@ def _is_reboot_due(state: State) -> bool:
     return all(one.is_ready for one in state.members.values())
 
 
-def _start_each(state: State, nodes: Sequence[int]) -> list[Start]:
+def _start_each(state: State, nodes: Sequence[int]) -> list[PendingStart]:
     """Give each of the first nodes its own start, so that a failure takes no other node along."""
-    state.emit(Note(f"reboot: starting node {fold_nodes(nodes[:FEW])}"))
-    starts = [Start([node]) for node in nodes[:FEW]]
+    state.emit(WriteLog(f"reboot: starting node {fold_nodes(nodes[:FEW])}"))
+    starts = [PendingStart([node]) for node in nodes[:FEW]]
     for start in starts:
         starting.begin(state, start, beside=len(nodes) - 1)
     return starts
@@ -84,8 +84,8 @@ def _continue_reboot(state: State, reboot: Reboot) -> None:
     if reboot.starts:
         return
     if reboot.rest and not state.is_stopping:
-        state.emit(Note(f"reboot: starting node {fold_nodes(reboot.rest)}"))
-        reboot.starts = [Start(reboot.rest)]
+        state.emit(WriteLog(f"reboot: starting node {fold_nodes(reboot.rest)}"))
+        reboot.starts = [PendingStart(reboot.rest)]
         reboot.rest = ()
         starting.begin(state, reboot.starts[0], beside=FEW)
     elif not state.members:

@@ -18,10 +18,10 @@ from ssi.common.nodes import FEW, fold_nodes
 from ssi.host.cluster.supervisor.decisions import life
 from ssi.host.cluster.supervisor.decisions.effects import (
     KeepApart,
-    Note,
     ReportLoss,
     Tell,
     TellCorosync,
+    WriteLog,
 )
 from ssi.host.cluster.supervisor.decisions.member import (
     Dead,
@@ -31,7 +31,7 @@ from ssi.host.cluster.supervisor.decisions.member import (
     Stage,
     Wanted,
 )
-from ssi.host.cluster.supervisor.decisions.state import Site, Start, StartStep, State
+from ssi.host.cluster.supervisor.decisions.state import PendingStart, Site, StartStep, State
 from ssi.host.net.faults import Faults
 
 BOOT_S = 60.0
@@ -43,18 +43,18 @@ class StartCancelled(SsiError):
     """The client of a start has gone."""
 
 
-def on_start(state: State, start: Start, sites: Mapping[int, Site]) -> None:
+def on_start(state: State, start: PendingStart, sites: Mapping[int, Site]) -> None:
     """A user starts nodes. A ring that grows gets the token time that it needs."""
     state.sites.update(sites)
     size = len({*start.nodes, *state.members, *_find_apart(state)})
     if state.members and size > FEW and size * totem.TOKEN_EACH_MS > state.token_ms:
         state.token_ms = size * totem.TOKEN_EACH_MS
-        state.emit(Note(f"the token time is now {state.token_ms} ms"))
+        state.emit(WriteLog(f"the token time is now {state.token_ms} ms"))
         state.tell_all(TokenTime(state.token_ms))
     begin(state, start)
 
 
-def begin(state: State, start: Start, *, beside: int = 0) -> None:
+def begin(state: State, start: PendingStart, *, beside: int = 0) -> None:
     """Start the nodes that are not up. `beside` counts other nodes that boot at the same time."""
     nodes = sorted(set(start.nodes) - state.members.keys() - _find_claimed(state))
     start.size = len(state.members) + len(nodes)
@@ -67,7 +67,7 @@ def begin(state: State, start: Start, *, beside: int = 0) -> None:
     state.starts.append(start)
 
 
-def on_cancelled(state: State, start: Start) -> None:
+def on_cancelled(state: State, start: PendingStart) -> None:
     """The client of a start has gone."""
     if start.step not in {StartStep.UNDO, StartStep.DONE}:
         _undo(state, start, StartCancelled("the start was cancelled"))
@@ -100,7 +100,7 @@ def advance(state: State) -> None:
 # -- the steps -------------------------------------------------------------------------------------
 
 
-def _launch_together(state: State, start: Start) -> None:
+def _launch_together(state: State, start: PendingStart) -> None:
     members = start.members.values()
     for member in members:
         life.launch_if_free(state, member)
@@ -111,7 +111,7 @@ def _launch_together(state: State, start: Start) -> None:
             _enter(state, start, StartStep.TOGETHER)
 
 
-def _check_together(state: State, start: Start) -> None:
+def _check_together(state: State, start: PendingStart) -> None:
     if unwell := [one for one in start.members.values() if not _is_well(one)]:
         _undo(state, start, _explain(state, start, unwell[0]))
     elif late := [one for one in start.members.values() if not one.is_ready]:
@@ -124,7 +124,7 @@ def _check_together(state: State, start: Start) -> None:
         start.step = StartStep.DONE
 
 
-def _boot_apart(state: State, start: Start) -> None:
+def _boot_apart(state: State, start: PendingStart) -> None:
     if state.apart != _find_apart(state):
         return
     start.awaited = [one for one in start.awaited if not _boot_joiner(state, start, one)]
@@ -140,7 +140,7 @@ def _boot_apart(state: State, start: Start) -> None:
         _enter(state, start, StartStep.JOURNALS)
 
 
-def _boot_joiner(state: State, start: Start, member: Member) -> bool:
+def _boot_joiner(state: State, start: PendingStart, member: Member) -> bool:
     """Return whether a joiner's turn is over: it has a ring of its own, or has failed."""
     life.launch_if_free(state, member)
     if _is_well(member):
@@ -153,12 +153,12 @@ def _boot_joiner(state: State, start: Start, member: Member) -> bool:
     return True
 
 
-def _check_journals(state: State, start: Start) -> None:
+def _check_journals(state: State, start: PendingStart) -> None:
     if not state.journals.are_awaited or state.is_due(start.until_s):
         start.step = StartStep.SWITCH
 
 
-def _unite(state: State, start: Start) -> None:
+def _unite(state: State, start: PendingStart) -> None:
     if state.apart == _find_apart(state):
         # No joiner's services may slow the mounts and directories, which come one at a time.
         _hold(state, start, holds=True)
@@ -167,7 +167,7 @@ def _unite(state: State, start: Start) -> None:
         _enter(state, start, StartStep.MOUNTS)
 
 
-def _check_mounts(state: State, start: Start) -> None:
+def _check_mounts(state: State, start: PendingStart) -> None:
     mounting = [one for one in start.awaited if _is_well(one) and one.stage < Stage.HELD]
     if len(mounting) < len(start.awaited):
         # A joiner that is stuck holds the others up only for a while.
@@ -179,7 +179,7 @@ def _check_mounts(state: State, start: Start) -> None:
         _enter(state, start, StartStep.SERVICES)
 
 
-def _check_services(state: State, start: Start) -> None:
+def _check_services(state: State, start: PendingStart) -> None:
     late = [one for one in start.awaited if not (one.is_ready and _is_well(one))]
     for member in late:
         if not _is_well(member) or state.is_due(start.until_s):
@@ -195,7 +195,7 @@ def _check_services(state: State, start: Start) -> None:
     start.step = StartStep.DONE
 
 
-def _check_undone(_: State, start: Start) -> None:
+def _check_undone(_: State, start: PendingStart) -> None:
     if _are_gone(start, start.members):
         start.step = StartStep.DONE
 
@@ -215,18 +215,18 @@ _STEPS = {
 # -- their parts -----------------------------------------------------------------------------------
 
 
-def _enter(state: State, start: Start, step: StartStep) -> None:
+def _enter(state: State, start: PendingStart, step: StartStep) -> None:
     start.step = step
     start.until_s = state.now_s + start.timeout_s
 
 
-def _undo(state: State, start: Start, error: SsiError) -> None:
+def _undo(state: State, start: PendingStart, error: SsiError) -> None:
     start.step = StartStep.UNDO
     start.error = error
     life.kill_all(state, start.members.values())
 
 
-def _give_up(state: State, start: Start, member: Member) -> None:
+def _give_up(state: State, start: PendingStart, member: Member) -> None:
     start.failures[member.number] = _explain(state, start, member)
     life.kill(state, member)
 
@@ -242,11 +242,11 @@ def _find_claimed(state: State) -> frozenset[int]:
     return _find_apart(state).union(*(start.joiners for start in starts))
 
 
-def _list_joiners(start: Start) -> list[Member]:
+def _list_joiners(start: PendingStart) -> list[Member]:
     return [start.members[node] for node in start.joiners if node not in start.failures]
 
 
-def _are_gone(start: Start, nodes: Iterable[int]) -> bool:
+def _are_gone(start: PendingStart, nodes: Iterable[int]) -> bool:
     return all(start.members[node].is_gone for node in nodes)
 
 
@@ -255,7 +255,7 @@ def _is_well(member: Member) -> bool:
     return not member.is_gone and not member.trouble
 
 
-def _hold(state: State, start: Start, *, holds: bool) -> None:
+def _hold(state: State, start: PendingStart, *, holds: bool) -> None:
     for member in _list_joiners(start):
         if not member.is_gone:
             state.emit(Tell(member.number, Hold(holds)))
@@ -278,7 +278,7 @@ def _convene(state: State) -> None:
             state.emit(TellCorosync(member.number, join))
 
 
-def _explain(state: State, start: Start, member: Member) -> SsiError:
+def _explain(state: State, start: PendingStart, member: Member) -> SsiError:
     """Return why a node is not up."""
     node = member.number
     logs = f"the node's logs are {state.logs}/node{node}.*"

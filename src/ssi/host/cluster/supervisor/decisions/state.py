@@ -44,7 +44,7 @@ class StartStep(enum.Enum):
 
 
 @dataclasses.dataclass(slots=True, eq=False)
-class Start:
+class PendingStart:
     """One start of some nodes. With an `error`, it leaves none of them."""
 
     nodes: Sequence[int]
@@ -67,7 +67,7 @@ class Start:
 class Reboot:
     """The starts after all nodes have left for a reboot."""
 
-    starts: list[Start]
+    starts: list[PendingStart]
     rest: Sequence[int]
     """The nodes that start when these starts have ended."""
 
@@ -122,7 +122,7 @@ class State:
         self.leaves_s: dict[int, float] = {}
         """For each dead node without a new boot: when its leave is to be repeated."""
 
-        self.starts: list[Start] = []
+        self.starts: list[PendingStart] = []
         self.sites: dict[int, Site] = {}
         self.apart: frozenset[int] | None = frozenset()
         """The nodes that the switch keeps apart; None during a change."""
