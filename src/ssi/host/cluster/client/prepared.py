@@ -29,13 +29,11 @@ from ssi.host.disk import copy_disk, is_root_image
 from ssi.host.paths import cache_dir
 from ssi.host.project import Project
 from ssi.host.proxies import PROLOGUE, read_proxies
+from ssi.host.scripts import read_script
 
 KEPT, IN_USE_S = 5, 3600
 """The cache keeps so many roots, and all that were used within this time."""
 MEMORY_MIB = 1024
-SETUP = "cat >/run/setup; chmod +x /run/setup; /run/setup </dev/null 2>&1"
-SHRINK = f"apt-get distclean || apt-get clean; sync; {BIN}/fstrim /; sync"
-"""Each start copies the root, and apt's files would be a third of it."""
 
 
 def _choose_options(project: Project, request: StartRequest) -> StartOptions:
@@ -64,9 +62,11 @@ def _set_up(place: ClusterPlace, project: Project, audience: Audience) -> None:
     if script := project.setup:
         audience.tell("preparing the root: running the set-up script")
         script = script if script.startswith("#!") else f"#!/bin/sh -e\n{script}"
-        job = start_job(place.control, 1, ["sh", "-ec", PROLOGUE + SETUP], proxies.environment)
+        argv = ["sh", "-ec", PROLOGUE + read_script(__file__, "set-up.sh")]
+        job = start_job(place.control, 1, argv, proxies.environment)
         finish_job(job, os.fsencode(script))
-    finish_job(start_job(place.control, 1, ["sh", "-c", SHRINK]), timeout=COMMAND_S)
+    argv = ["sh", "-c", read_script(__file__, "shrink.sh"), "sh", BIN]
+    finish_job(start_job(place.control, 1, argv), timeout=COMMAND_S)
 
 
 def _evict(directory: Path) -> None:

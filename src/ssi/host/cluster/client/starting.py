@@ -39,10 +39,10 @@ from ssi.host.far.placement import parse_hosts, place_nodes
 from ssi.host.net.published import parse_published
 from ssi.host.paths import IS_PACKAGE, SHIPPED
 from ssi.host.project import NAME
+from ssi.host.scripts import read_script
 from ssi.host.volume import check_volumes, parse_volume
 
 SERVICES_S = 600
-WAIT = "systemctl -q is-system-running --wait || { systemctl --failed --no-legend >&2; exit 1; }"
 
 
 class StartedCluster(Value):
@@ -196,7 +196,8 @@ def _prepare(request: StartRequest, settings: StartSettings, audience: Audience)
 def _wait_services(place: ClusterPlace, node: int, audience: Audience) -> bool:
     """Wait until the services have started; show those that have failed, and return False."""
     manner = Manner(input=False, timeout_s=SERVICES_S, remarks=audience.remarks)
-    return not run_command(place, node, ["sh", "-c", WAIT], manner)
+    argv = ["sh", "-c", read_script(__file__, "wait-services.sh")]
+    return not run_command(place, node, argv, manner)
 
 
 def start_cluster(options: StartOptions, audience: Audience) -> StartedCluster:
