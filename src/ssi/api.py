@@ -330,6 +330,7 @@ def _raise_refusal(error: OSError, directory: Path, node: int) -> NoReturn:
         raise Denied(f"{directory.name} is not yours") from error
     reasons = ""
     if error.errno == errno.EBUSY:
+        # ENOENT if the process has ended; any error of FUSE if its node has.
         with contextlib.suppress(OSError):
             reasons = "; ".join((directory / "cantmove").read_text().splitlines())
     raise CannotMove(reasons or error.strerror or str(error)) from error

@@ -264,7 +264,8 @@ def test_a_child_outlives_the_thread_that_has_started_it(trio, way):
     script = """\
 import concurrent.futures, os, subprocess, sys, time
 def start():
-    words = ["onnode", "2"] * (sys.argv[1] == "onnode") + ["sh", "-c", "echo; read line"]
+    prefix = ["onnode", "2"] if sys.argv[1] == "onnode" else []
+    words = [*prefix, "sh", "-c", "echo; read line"]
     child = subprocess.Popen(words, stdin=-1, stdout=-1)
     child.stdout.readline()
     if sys.argv[1] == "migrate":

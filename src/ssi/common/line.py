@@ -99,7 +99,7 @@ class Line:
                 while await self._reader.read(wire.MAX_LINE):
                     pass
         self._writer.close()
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError):  # the same error again
             await self._writer.wait_closed()
 
 

@@ -30,7 +30,10 @@ FRESH_S = 2.0
 
 
 class Proxy:
-    """Stands for a far kernel."""
+    """Stands for a far kernel.
+
+    `wait` and `kill` return only when the kernel has ended, or can never reach the cluster again.
+    """
 
     node: VirtualNode
 

@@ -80,7 +80,11 @@ class _Requester(Value):
 
 
 class ControlServer:
-    """Serves requests to one supervisor."""
+    """Serves requests to one supervisor.
+
+    A boot that is under way ends when its client leaves. The supervisor ends unless its start
+    succeeds. A loss stays unreported until a user at a terminal has been told of it.
+    """
 
     def __init__(self, supervisor: Supervisor, publishing: Publishing) -> None:
         self._supervisor = supervisor

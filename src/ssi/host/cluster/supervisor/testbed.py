@@ -31,7 +31,11 @@ TASKS_S = 10.0
 
 
 class TestBedServer:
-    """Serves its share of the control socket's requests."""
+    """Serves its share of the control socket's requests.
+
+    One request at a time changes the faults, and a node's faults never reach its next boot. One
+    client at most steers the pauses, and its pause ends with its connection.
+    """
 
     def __init__(
         self, supervisor: Supervisor, requests: Dispatcher[[Line], Awaitable[ControlAnswer | None]]

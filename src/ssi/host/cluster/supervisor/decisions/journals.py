@@ -45,7 +45,7 @@ class Journals:
         self.ask_for(len(self._members))
 
     def on_lost(self, node: int) -> None:
-        """A node's ssid has ended, and will answer no order."""
+        """Stop waiting for the answer of a node whose ssid has ended; its order may be repeated."""
         self._ordered.pop(node, None)
         self._go_on()
 
