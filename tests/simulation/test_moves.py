@@ -326,3 +326,27 @@ def test_a_parent_that_comes_home_before_the_news_of_its_childs_end_collects_the
         assert story.world.exits[child] == [EXITED]
 
     run(play)
+
+
+@pytest.mark.parametrize("late", ["the child's ghost", "the parent's ghost"])
+def test_a_ghost_that_stands_still_lets_no_parent_collect_its_child_twice(late):
+    async def play(story, nodes):
+        child = story.fork(PID)
+        await move(story, child, 2)
+        await move(story, PID, 2)
+        ghost = nodes[1].processes[child]
+        ghost.tracer = story
+        story.exit(child)
+        await asyncio.sleep(1)
+        if late == "the child's ghost":
+            assert "has not ended on node1" in await story.move(PID, nodes[1])
+        else:
+            story.stop()
+            await asyncio.sleep(1)
+        ghost.detach()
+        await move(story, PID, 1)
+        story.resume()
+        await story.settle()
+        assert story.world.exits[child] == [EXITED]
+
+    run(play)

@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import errno
 import signal
-from collections.abc import Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from pathlib import Path
 
 from ssi.common.wire import Natural, Record
@@ -28,6 +28,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import messages
 from ssi.node.process.ghosts import STOPS_S
+from ssi.node.process.inquiries import NOBODY, Locate
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.ghost import Ghost, Kind
 from ssi.node.process.lifecycle.table import Cell
@@ -165,18 +166,52 @@ class Family:
 
     # -- a parent that comes ---------------------------------------------------------------------
 
-    async def wait_collected(self, parent: int, children: Collection[int]) -> None:
-        """Give a parent's ghost time to reap the children that the parent has collected elsewhere.
+    async def reap_collected(self, parent: int, children: Collection[int]) -> list[int]:
+        """Have a parent's ghost reap the children that the parent has collected elsewhere.
 
-        The parent would collect them again. `children` are those that the parent still has.
+        `children` are those that the parent still has. Returns the collected children that are
+        left: the parent must not arrive, or it would collect them again.
         """
-        above = self._ghosts.find(parent)
+        above, kernel = self._ghosts.find(parent), self._kernel
         if above is None or not above.now.adopted:
-            return
+            return []
         ghosts = {one.pid for one in self._ghosts if one.kind is Kind.GHOST}
-        others = set(self._kernel.list_children(parent)) - {*children, *above.now.dropped}
-        if ended := [pid for pid in others if pid in ghosts or self._kernel.is_ending(pid)]:
-            await wait_until(lambda: not any(map(self._kernel.exists, ended)), timeout_s=REAPED_S)
+        others = set(kernel.list_children(parent)).difference(children)
+        ended = [pid for pid in others if pid in ghosts or kernel.is_ending(pid)]
+        if not ended:
+            return []
+        unordered = set(ended)
+
+        def reap() -> bool:
+            for pid in [one for one in unordered if kernel.read_zombie(one) is not None]:
+                unordered.remove(pid)
+                self._ghosts.apply(above, life.on_reap, pid)
+            return not any(map(kernel.exists, ended))
+
+        async with self._awake(above):
+            await wait_until(reap, timeout_s=REAPED_S)
+        return [pid for pid in ended if kernel.exists(pid) and not await self._is_needed(pid)]
+
+    async def _is_needed(self, pid: int) -> bool:
+        """Return whether a ghost serves a living process. A subreaper's ghost inherits such."""
+        ghost = self._ghosts.find(pid)
+        if ghost is None or not ghost.now.body_node:
+            return False
+        if ghost.now.is_keeper:
+            return True
+        return not (await self.rpc.ask_or(ghost.now.node, Locate(pid), NOBODY)).error
+
+    @contextlib.asynccontextmanager
+    async def _awake(self, ghost: Cell[Ghost]) -> AsyncIterator[None]:
+        """Let the ghost of a stopped body obey orders within the context."""
+        pid = ghost.now.pid
+        is_stopped = ghost.now.kind is not Kind.REMNANT and self._kernel.is_stopped(pid)
+        if is_stopped:
+            self._kernel.wake(pid)
+        yield
+        if is_stopped:
+            await self._ghosts.stop_again(ghost)
+            await wait_until(lambda: self._kernel.is_stopped(pid), timeout_s=STOPS_S)
 
     async def expect(self, parent: int, children: Sequence[Child], directory: Path) -> list[Child]:
         """Write the file from which CRIU creates placeholders; return the absent children.
@@ -229,11 +264,8 @@ class Family:
         ghost = self._ghosts.find(parent)
         if ghost is None or pid not in ghost.now.dropped:
             return parent in self.locator.stand_ins
-        if ghost.now.kind is not Kind.REMNANT and self._kernel.is_stopped(parent):
-            self._kernel.wake(parent)
+        async with self._awake(ghost):
             await self._kernel.wait_freed(pid)
-            await self._ghosts.stop_again(ghost)
-            await wait_until(lambda: self._kernel.is_stopped(parent), timeout_s=STOPS_S)
         return True
 
     def restore_stops(self, parent: int, children: Sequence[Child]) -> None:

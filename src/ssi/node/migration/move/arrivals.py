@@ -144,7 +144,7 @@ class Arrivals:
         await self._locks.check(spec.locks)
         self._criu.check_room(pid, arrival.directory)
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
-        await self._family.wait_collected(pid, [*arrival.pids, *(one.pid for one in spec.children)])
+        await self._reap_collected(arrival)
         await self._wait_children(pid)
         # CRIU looks at the process in /proc.
         self._locator.begin_arrival(arrival, arrival.pids)
@@ -160,6 +160,13 @@ class Arrivals:
         self._family.restore_stops(pid, spec.children)
         arrival.save(self._kernel)
         self._kernel.hit("arrival-ready", arrival.criu_pid)
+
+    async def _reap_collected(self, arrival: Arrival) -> None:
+        """Raise CannotMove if the process would find a child here that it has collected."""
+        children = [*arrival.pids, *(child.pid for child in arrival.spec.children)]
+        if left := await self._family.reap_collected(arrival.pid, children):
+            reason = f"the ghost of its child {min(left)} has not ended on node{self._locator.node}"
+            raise criu.CannotMove(f"{reason}; try again", number=errno.EAGAIN)
 
     async def _free_pids(self, arrival: Arrival) -> None:
         """Raise CannotMove unless CRIU can fork the descendants: these replace no process."""
