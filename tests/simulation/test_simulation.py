@@ -98,7 +98,7 @@ def ask_only_once(monkeypatch):
 
 def answer_too_early(monkeypatch):
     """A new ssid answers before it knows its bodies."""
-    monkeypatch.setattr(Recovery, "_hold_back", lambda _, handler: handler)
+    monkeypatch.setattr(Recovery, "_hold_back", lambda _, handler, _stage: handler)
 
 
 def wake_no_ghost(monkeypatch):

@@ -284,7 +284,8 @@ class Ssid:
         equipment = Equipment(Criu(self), self.barrier, **dict.fromkeys(names, Belongings(self)))
         self.moves = Moves(self.table, equipment, self.ics)
         self.world.random.shuffle(self.table.recovery.on_restart)
-        self.world.random.shuffle(self.table.move_recovery.chores)
+        for chores in self.table.recovery.chores.values():
+            self.world.random.shuffle(chores)
         self.spawn(self._run())
 
     async def _run(self):

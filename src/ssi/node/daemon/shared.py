@@ -50,9 +50,9 @@ class Shared:
         if features.NOTICES:
             self._parts.append(Notices(cluster, space.rpc, ics).run)
         if features.IPC:
-            ipc = Ipc(cluster, ics, space.rpc, space.porter, taking, space.foreign, space.listener)
+            ipc = Ipc(cluster, ics, space.table, taking, space.listener)
             self._parts.append(ipc.run)
-        queues = Queues(cluster, ics, launcher, space.porter, space.rpc, space.device, taking)
+        queues = Queues(cluster, ics, space.table, space.device, taking)
         self._parts.append(queues.run)
         mounts = MountService(cluster, ics, launcher)
         MountCommands(cluster, ics, space.rpc, mounts)

@@ -32,6 +32,7 @@ from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.listener import Listener
 from ssi.node.process.pidfds import Pidfds
 from ssi.node.process.priorities import Priorities
+from ssi.node.process.recovery import Recovered
 from ssi.node.process.remotefiles import RemoteFiles
 from ssi.node.process.tracers import Tracers
 from ssi.node.process.wiring import ProcessTable
@@ -57,7 +58,9 @@ class ProcessSpace:
         self.rpc, self.locator, self.foreign = table.rpc, table.locator, table.foreign
         self.ghosts, self.bodies = table.ghosts, table.bodies
         files = RemoteFiles(self.rpc, self.bodies, self.locator.stand_ins, device)
-        table.recovery.chores.append(lambda: device.start(launcher, files.reopen))
+        table.recovery.chores[Recovered.PROCESSES].append(
+            lambda: device.start(launcher, files.reopen)
+        )
         self.listener = Listener(self.foreign.judge, self.porter)
         Attributes(self.foreign, ics)
         Priorities(self.foreign, self.rpc, self.locator, ics)

@@ -42,7 +42,7 @@ def find_locker(pid: int, fd: int) -> int:
     return int(found[1]) if found else 0
 
 
-def take_over() -> None:
+def retake_all() -> None:
     """Retake the locks of a lost node's ghosts here, unless other processes took them first."""
     for pid in list_userland():
         with contextlib.suppress(OSError):  # the process has ended

@@ -99,7 +99,7 @@ class LocalKernel:
     raise_total = staticmethod(usage.raise_total)
     any_pid = staticmethod(pids.any_pid)
     reserve = staticmethod(pids.reserve)
-    take_flocks = staticmethod(flocks.take_over)
+    take_flocks = staticmethod(flocks.retake_all)
     hit = staticmethod(faults.hit)
 
     # -- records, and the stand-ins' sockets -------------------------------------------------------

@@ -20,7 +20,7 @@ from ssi.node.process.groups import Groups
 from ssi.node.process.held import Held
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.location import Locator
-from ssi.node.process.recovery import Recovery
+from ssi.node.process.recovery import Recovered, Recovery
 from ssi.node.process.standins import StandIns
 from ssi.node.userland.launcher import Launcher
 
@@ -42,8 +42,6 @@ class ProcessTable:
         self.porter = porter
         self.rpc = rpc = Rpc(cluster, ics)
         self.recovery = recovery = Recovery(ics)
-        self.move_recovery = Recovery(ics)
-        """Follows `recovery`. It may wait long for a killed copy, so only moves wait for it."""
         stand_ins = StandIns(rpc, launcher, kernel)
         self.ghosts = ghosts = Ghosts(cluster, ics, porter, rpc, kernel)
         self.bodies = bodies = Bodies(cluster, recovery, rpc, stand_ins, porter, kernel)
@@ -53,13 +51,12 @@ class ProcessTable:
         self.foreign = Foreign(cluster, rpc, launcher, self.locator, ics)
         self.family = Family(rpc, self.locator, ics)
         self._held = Held(self.family, launcher, ics, recovery)
-        self.move_recovery.chores.append(porter.wait_ready)  # a process that leaves gets a ghost
+        recovery.chores[Recovered.ALL].append(porter.wait_ready)  # a leaving process gets a ghost
 
     async def recover(self) -> None:
         """Return when the previous ssid's records match the processes."""
         await self.locator.stand_ins.connect()
         await self.recovery.announce()
-        await self.move_recovery.announce()
 
     async def find_former(self) -> None:
         """Ask the other nodes which processes they have from an earlier boot of this node."""

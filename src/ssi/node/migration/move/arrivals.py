@@ -34,6 +34,7 @@ from ssi.node.process.lifecycle.body import Body, on_drop
 from ssi.node.process.lifecycle.ghost import Kind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.transit import Transit
+from ssi.node.process.recovery import Recovered
 from ssi.node.process.wiring import ProcessTable
 from ssi.node.userland.launcher import LEADS, Program
 
@@ -68,12 +69,12 @@ class Arrivals:
         self._barrier = equipment.barrier
         self._pagers = equipment.pagers
         self._standing = Standing(table.locator, equipment)
-        self._reception = Reception(table.rpc, table.move_recovery, self._settle, self._end)
+        self._reception = Reception(table.rpc, table.recovery, self._settle, self._end)
         self._tasks = Tasks()
         self._unrecorded: list[Path] = []
         """The directories of the previous ssid's arrivals that were not ready."""
         self._load()
-        table.move_recovery.serve(messages.Arrive.answered_by(self._answer_arrive))
+        table.recovery.serve(messages.Arrive.answered_by(self._answer_arrive), after=Recovered.ALL)
 
     @property
     def moves(self) -> set[str]:

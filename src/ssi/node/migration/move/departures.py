@@ -35,6 +35,7 @@ from ssi.node.process.inquiries import NOBODY, Reply
 from ssi.node.process.lifecycle.body import on_move_end
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.messages import ChildLeft
+from ssi.node.process.recovery import Recovered
 from ssi.node.process.wiring import ProcessTable
 
 logger = logging.getLogger(__name__)
@@ -64,7 +65,7 @@ class Departures:
         self._kernel = table.locator.kernel
         self._bodies = table.bodies
         self._family = table.family
-        self._recovery = table.move_recovery
+        self._recovery = table.recovery
         self._criu = equipment.criu
         self._connections = equipment.connections
         self._relays = equipment.relays
@@ -78,12 +79,13 @@ class Departures:
         self._pass_on = table.foreign.pass_on(self._move_once)
         self._tasks = Tasks()
         self._load()
-        table.move_recovery.chores.append(self._thaw_unrecorded)
-        table.move_recovery.serve(
+        table.recovery.chores[Recovered.ALL].append(self._thaw_unrecorded)
+        table.recovery.serve(
             ChildLeft.answered_by(self._answer_child_left),
             messages.AwaitVerdict.answered_by(self._answer_depart_end),
             messages.Runs.answered_by(self._answer_runs),
             messages.Move.answered_by(self._answer_once),
+            after=Recovered.ALL,
         )
 
     @property
@@ -354,7 +356,7 @@ class Departures:
 
     async def _finish(self, departure: Departure) -> None:
         """Go on from the recorded step; a process that is not ready on its target stays here."""
-        await self._recovery.wait()
+        await self._recovery.wait(Recovered.ALL)
         for member in departure.members:
             member.children = self._handover.list_children(departure, member)
         try:

@@ -8,6 +8,7 @@ from ssi.node.migration.move.arrivals import Arrivals
 from ssi.node.migration.move.departures import Departures
 from ssi.node.migration.move.dumps import Dumps
 from ssi.node.migration.move.equipment import Equipment
+from ssi.node.process.recovery import Recovered
 from ssi.node.process.wiring import ProcessTable
 
 
@@ -19,7 +20,7 @@ class Moves:
         self.dumps = Dumps(table.locator.kernel, equipment)
         self.arrivals = Arrivals(table, equipment)
         self.departures = Departures(table, equipment, self.dumps, ics)
-        table.move_recovery.chores.append(self._undo_unrecorded)
+        table.recovery.chores[Recovered.ALL].append(self._undo_unrecorded)
 
     async def _undo_unrecorded(self) -> None:
         """Undo the moves that the previous ssid had not recorded: each copy, then its sockets."""

@@ -16,7 +16,7 @@ from ssi.node.migration.move import messages
 from ssi.node.migration.move.arrival import Arrival, Newcomer
 from ssi.node.migration.move.protocol import Outcome, TargetStep, combine, step_target
 from ssi.node.process.messages import BodyChanged, FindBody
-from ssi.node.process.recovery import Recovery
+from ssi.node.process.recovery import Recovered, Recovery
 
 REMEMBERED = 1000
 
@@ -41,6 +41,7 @@ class Reception:
         recovery.serve(
             messages.AwaitReady.answered_by(self._answer_ready),
             messages.EndArrival.answered_by(self._answer_end),
+            after=Recovered.ALL,
         )
 
     def add(self, arrival: Arrival) -> None:
@@ -57,7 +58,7 @@ class Reception:
             TargetStep.CHECK: functools.partial(self._ask_ghosts, dead=0),
         }
         try:
-            await self._recovery.wait()
+            await self._recovery.wait(Recovered.ALL)
             self._tasks.spawn(self._ask_source(arrival))
             while action := actions.get(arrival.step):
                 arrival.enter(step_target(arrival.step, await action(arrival)))

@@ -20,6 +20,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.porter.frames import Frame, Kind, Operation, Type
 from ssi.node.porter.porter import Porter
+from ssi.node.process.recovery import Recovered, Recovery
 
 DIRECTORY = Path("/run/ssi/undo")
 
@@ -33,7 +34,7 @@ class HasEnded(Request[bool], kind="ipc-ends"):
 class Undoers:
     """This node's processes that use SEM_UNDO on other nodes."""
 
-    def __init__(self, porter: Porter, rpc: Rpc, ics: Ics) -> None:
+    def __init__(self, porter: Porter, rpc: Rpc, ics: Ics, recovery: Recovery) -> None:
         self._porter = porter
         self._rpc = rpc
         self._living: set[int] = set()
@@ -41,9 +42,11 @@ class Undoers:
         DIRECTORY.mkdir(mode=0o700, exist_ok=True)
         porter.on_undo = self._watch
         ics.serve(HasEnded.answered_by(self._answer_ends))
+        recovery.chores[Recovered.ALL].append(self._watch_recorded)
 
-    def take_over(self) -> None:
+    async def _watch_recorded(self) -> None:
         """Watch the processes that the previous ssid watched."""
+        await self._porter.wait_ready()  # until then, the porter reports no new file
         for path in DIRECTORY.iterdir():
             if int(path.name) not in self._living:
                 self._watch(int(path.name))

@@ -25,6 +25,7 @@ from ssi.node.porter.frames import Flag, Frame, Kind, Operation, RouteFlag, Type
 from ssi.node.porter.opened import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter
 from ssi.node.process.device import CONTROLLED, IOCTL, OPEN, OPENED_HERE, RELEASE
+from ssi.node.process.recovery import Recovery
 
 AWAIT = 1 << 58
 """Set in the number of a request's follow-up call."""
@@ -47,7 +48,9 @@ class QueueEnd(FarEnd):
 class QueueEnds(FarEnds[QueueEnd]):
     """This node's ends of foreign queues."""
 
-    def __init__(self, homes: QueueHomes, own: OwnQueues, porter: Porter, rpc: Rpc) -> None:
+    def __init__(
+        self, homes: QueueHomes, own: OwnQueues, porter: Porter, rpc: Rpc, recovery: Recovery
+    ) -> None:
         super().__init__(Kind.QUEUE, QueueEnd, porter, rpc, RouteFlag.MOVES)
         self._homes = homes
         self._own = own
@@ -62,8 +65,9 @@ class QueueEnds(FarEnds[QueueEnd]):
                 **dict.fromkeys((Op.RENAME, Op.RMDIR, Op.SYNCFS, Op.UNLINK), self._serve_name),
             }
         )
+        recovery.on_restart.append(self._on_restart)
 
-    def take_over(self) -> None:
+    def _on_restart(self) -> None:
         """Resume the notifications that were pending under the previous ssid."""
         for end in self:
             if end.note:

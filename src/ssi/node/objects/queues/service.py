@@ -7,7 +7,6 @@ import asyncio
 
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
-from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
 from ssi.node.objects.mount import QUEUES, open_channel
 from ssi.node.objects.queues.ends import QueueEnds
@@ -16,33 +15,26 @@ from ssi.node.objects.queues.own import OwnQueues
 from ssi.node.objects.queues.tree import QueueTree
 from ssi.node.porter.frames import Kind
 from ssi.node.porter.heirs import Heirs
-from ssi.node.porter.porter import Porter
 from ssi.node.porter.snapshots import Snapshots
 from ssi.node.porter.takeover import Taking
 from ssi.node.process.device import Device
-from ssi.node.userland.launcher import Launcher
+from ssi.node.process.wiring import ProcessTable
 
 
 class Queues:
     """Connects the parts of the queue service."""
 
     def __init__(
-        self,
-        cluster: Cluster,
-        ics: Ics,
-        launcher: Launcher,
-        porter: Porter,
-        rpc: Rpc,
-        device: Device,
-        taking: Taking,
+        self, cluster: Cluster, ics: Ics, table: ProcessTable, device: Device, taking: Taking
     ) -> None:
-        self._launcher = launcher
+        porter, rpc = table.porter, table.rpc
+        self._launcher = table.launcher
         self._porter = porter
         self._homes = QueueHomes(cluster)
         heirs = Heirs(Kind.QUEUE, Snapshots(Kind.QUEUE), porter, cluster, rpc, ics)
         self._own = OwnQueues(self._homes, porter, heirs, ics)
         taking.makers.append(self._own.take)
-        self._ends = QueueEnds(self._homes, self._own, porter, rpc)
+        self._ends = QueueEnds(self._homes, self._own, porter, rpc, table.recovery)
         self._tree = QueueTree(self._homes, self._ends, rpc)
         device.openers[Kind.QUEUE] = self._ends
         device.on_answered.append(self._ends.settle)
@@ -53,7 +45,6 @@ class Queues:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._show())
             await self._porter.follow_objects(self._on_change)
-            self._ends.take_over()
             await self._homes.claim_all()
 
     def _on_change(self, _before: State, _now: State) -> None:
