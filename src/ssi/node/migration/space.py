@@ -57,7 +57,7 @@ class ProcessSpace:
         )
         self.rpc, self.locator, self.foreign = table.rpc, table.locator, table.foreign
         self.ghosts, self.bodies = table.ghosts, table.bodies
-        files = RemoteFiles(self.rpc, self.bodies, self.locator.stand_ins, device)
+        files = RemoteFiles(self.rpc, self.locator, device)
         table.recovery.chores[Recovered.PROCESSES].append(
             lambda: device.start(launcher, files.reopen)
         )

@@ -30,6 +30,7 @@ from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
 from ssi.node.process.lifecycle.standin import StandIn
 from ssi.node.process.lifecycle.table import Cell
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.orders import SI_KERNEL
 from ssi.node.process.recovery import Recovery
 from ssi.node.process.standins import Place, StandIns
@@ -288,14 +289,6 @@ class Bodies(Driver[Body]):
         self.watch_below(body.now.pid)
         self.apply(body, life.on_begin, self._kernel.find_start(body.now.pid))
 
-    async def find_started(self, pids: Sequence[int]) -> Cell[Body] | None:
-        """Return the first body among `pids`; a command runs before ssid hears of its start."""
-        starting = [body for body in self.cells if body.now.phase is Phase.STARTING]
-        await self.wait_for(
-            lambda: any(map(self.find, pids)) or not any(body.now.is_new for body in starting)
-        )
-        return next(filter(None, map(self.find, pids)), None)
-
     async def wait_end(self, body: Cell[Body]) -> None:
         """Wait for the end of a body that has not begun."""
         await self.wait_for(lambda: body.now.status is not None)
@@ -304,9 +297,9 @@ class Bodies(Driver[Body]):
 
     async def _find_settled(self, key: str, call: Call) -> Cell[Body] | None:
         """Return the caller's body if it runs here, once no move or start is under way."""
-        if (body := self.get(key)) is None:
-            return None
-        await self.wait_for(lambda: body.now.is_settled)
+        if (body := self.get(key)) is None or not body.now.pid:
+            return None  # a ghost that still means this node has heard of the start or arrival
+        await self.locate(body.now.pid, Transit.NEW | Transit.FROZEN)
         return body if body.now.runs and body.now.home == call.node else None
 
     async def _answer_signal(self, request: messages.SignalBody, call: Call) -> bool:

@@ -21,6 +21,7 @@ from ssi.node.cluster.state.state import State
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
 from ssi.node.process.lifecycle.table import Cell, P, R, Table
+from ssi.node.process.lifecycle.transit import Transit
 
 logger = logging.getLogger(__name__)
 
@@ -37,6 +38,8 @@ class Driver(Table[R]):
         self._tasks = Tasks()
         self.changes = Changes()
         self.on_event: Callable[[], None] = lambda: None
+        self.locate: Callable[[int, Transit], Awaitable[int]]
+        """`Locator.locate`, for ghosts and bodies."""
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for path in self._directory.glob(f"*{PARTIAL}"):
             path.unlink()

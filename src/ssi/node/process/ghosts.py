@@ -31,6 +31,7 @@ from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
 from ssi.node.process.lifecycle.ghost import BACK_S, Ghost, Phase, Sight
 from ssi.node.process.lifecycle.table import Cell
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.orders import (
     ANSWERED,
     CONTINUED,
@@ -327,7 +328,7 @@ class Ghosts(Driver[Ghost]):
         await self.wait_for(lambda: call.node not in self.listing)
         if ghost := self.get(request.id):
             # The body's node forgets an ended body, and would obey a repeated start.
-            await self.wait_for(lambda: not ghost.now.starts)
+            await self.locate(ghost.now.pid, Transit.STARTING)
             uid = -1
             if request.others or ghost.now.users.others:
                 with contextlib.suppress(ProcessLookupError):
@@ -341,7 +342,7 @@ class Ghosts(Driver[Ghost]):
         await self.wait_for(lambda: call.node not in self.listing)
         if ghost := self.get(request.id):
             # The source would forget the body, and obey a repeated start.
-            await self.wait_for(lambda: not ghost.now.starts)
+            await self.locate(ghost.now.pid, Transit.STARTING)
             if self._rpc.is_alive(request.node):
                 self.apply(ghost, life.on_move, call.node, request)
         return ghost is not None and ghost.now.body_node == request.node

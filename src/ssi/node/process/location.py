@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from ssi.common.changes import Changes
 from ssi.node.base.pids import origin_of
@@ -12,16 +12,15 @@ from ssi.node.process.ghosts import Ghosts
 from ssi.node.process.groups import Groups
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.body import Body
-from ssi.node.process.lifecycle.transit import Transit, find_transit
+from ssi.node.process.lifecycle.table import Cell
+from ssi.node.process.lifecycle.transit import UNBORN, Transit, find_transit
 from ssi.node.process.standins import StandIns
 
 
 class Locator:
     """This node's knowledge of where processes are.
 
-    `transit_of` has all phases of a PID, and a request that names a PID waits them out in `locate`.
-    Ghosts and Bodies wait for their own records, which may have no PID yet. An arrival has its own
-    wait too: all children of its process must be at rest at the same moment.
+    `transit_of` has all phases of a PID, and `locate` is the only wait for their end.
 
     Each move removes just the phases that it has entered, so a late cleanup disturbs no later move.
     """
@@ -47,6 +46,7 @@ class Locator:
         """The phases that each move has entered. The records of ghosts and bodies have the rest."""
         self._changes = Changes()
         ghosts.on_event = bodies.on_event = self._changes.notify
+        ghosts.locate = bodies.locate = self.locate
         self.kept: set[int] = set()
         """Processes that only keep the memory of a process that has left."""
         self.on_move: list[Callable[[int], Awaitable[None]]] = [lambda _: groups.report()]
@@ -84,6 +84,14 @@ class Locator:
 
             await self._changes.wait_within(timeout_s, is_over)
         return self.find(pid)
+
+    async def find_started(self, pids: Sequence[int]) -> Cell[Body] | None:
+        """Return the first body among `pids`; a command runs before ssid hears of its start."""
+        # A body whose PID was taken has one of this node, and looks like any local process.
+        for pid in *pids, UNBORN:
+            if not any(map(self.bodies.find, pids)) and not self.is_ghost(pid):
+                await self.locate(pid, Transit.STARTING)
+        return next(filter(None, map(self.bodies.find, pids)), None)
 
     def transit_of(self, pid: int) -> Transit:
         """Return the present phases of `pid` on this node."""

@@ -23,15 +23,14 @@ from ssi.node.base.smallfiles import read_record
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.porter.frames import About, Flag, Frame, Kind, Operation, Type, end_of
-from ssi.node.process.bodies import Bodies
 from ssi.node.process.device import Device, Owner, Result, Wanted
 from ssi.node.process.jobcontrol import has_members, parent_of, refuses, session_of, stop_for
 from ssi.node.process.lifecycle.body import Body, on_lend
 from ssi.node.process.lifecycle.table import Cell
+from ssi.node.process.location import Locator
 from ssi.node.process.messages import OrderGhost
 from ssi.node.process.orders import BACKGROUND, Order
 from ssi.node.process.orders import Flag as OrderFlag
-from ssi.node.process.standins import StandIns
 
 TIOCGPGRP = 0x540F
 TIOCSPGRP = 0x5410
@@ -93,13 +92,14 @@ async def _wait_opened(thread: int) -> str:
 class RemoteFiles(Owner):
     """The owner of the remote device's handles. A poll comes here only if no ghost is left."""
 
-    def __init__(self, rpc: Rpc, bodies: Bodies, stand_ins: StandIns, device: Device) -> None:
+    def __init__(self, rpc: Rpc, locator: Locator, device: Device) -> None:
         self._porter = device.porter
         self._rpc = rpc
-        self._bodies = bodies
+        self._locator = locator
+        self._bodies = locator.bodies
         self._device = device
         device.owners[Kind.FILE] = self
-        self._stand_ins = stand_ins
+        self._stand_ins = locator.stand_ins
 
     def _stop(self, wanted: Wanted, number: signal.Signals) -> int:
         if wanted.about & About.OF_GHOST:
@@ -240,7 +240,7 @@ class RemoteFiles(Owner):
         while pid and session_of(pid) == session:
             line.append(pid)
             pid = parent_of(pid)
-        return await self._bodies.find_started(line)
+        return await self._locator.find_started(line)
 
     def release(self, handle: int) -> None:
         """Record that one descriptor of this handle is closed."""

@@ -15,7 +15,7 @@ from pathlib import Path
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.base.smallfiles import closing_fd, on_failure
 from ssi.node.base.tasks import Tasks
-from ssi.node.base.waiting import close_by_thread
+from ssi.node.base.waiting import close_by_thread, wait_at_most
 from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import Answer, Question, Verdict
@@ -184,14 +184,21 @@ class Arrivals:
         The parent would take the end of the child's copy here for the child's end.
         """
 
-        def all_stay() -> bool:
-            phases = map(self._locator.transit_of, self._kernel.list_children(pid))
-            return not any(Transit.FROZEN in one for one in phases)
+        def list_leaving() -> list[int]:
+            children = self._kernel.list_children(pid)
+            return [one for one in children if Transit.FROZEN in self._locator.transit_of(one)]
 
-        await self._bodies.wait_for(
-            lambda: all_stay() and not self._standing.has_starting_child(pid), timeout_s=CHILD_S
-        )
-        if not all_stay():
+        async def wait_rest() -> None:
+            while True:
+                if leaving := list_leaving():
+                    await self._locator.locate(leaving[0], Transit.FROZEN)
+                elif starting := self._standing.list_starting(pid):
+                    await self._locator.locate(starting[0], Transit.STARTING)
+                else:
+                    return
+
+        await wait_at_most(CHILD_S, wait_rest())
+        if list_leaving():
             raise criu.CannotMove("its child is being moved already", number=errno.EALREADY)
 
     async def _restore_with_children(self, arrival: Arrival) -> None:

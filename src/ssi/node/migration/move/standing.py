@@ -45,14 +45,15 @@ class Standing:
         self._criu = equipment.criu
         self._kernel = locator.kernel
 
-    def has_starting_child(self, pid: int) -> bool:
-        """Return whether the stand-in of `pid` is starting a command."""
-        return any(body.phase is Phase.STARTING and body.parent == pid for body in self._bodies)
+    def list_starting(self, pid: int) -> list[int]:
+        """Return the PIDs of the commands that the stand-in of `pid` is starting."""
+        starting = (body for body in self._bodies if body.phase is Phase.STARTING)
+        return [body.pid for body in starting if body.parent == pid]
 
     @contextlib.asynccontextmanager
     async def holding_children(self, arrival: Arrival) -> AsyncIterator[None]:
         """Hold the process's children here, and queue a SIGCHLD for zombies; raises CannotMove."""
-        if self.has_starting_child(arrival.pid):
+        if self.list_starting(arrival.pid):
             # The stand-in would wait for ever for the exec of a held child.
             reason = f"its child is just starting on node{self._locator.node}"
             raise criu.CannotMove(reason, number=errno.EALREADY)

@@ -159,11 +159,6 @@ class Body(Entry):
         return self.leave in {Leave.RELEASED, Leave.DONE}
 
     @property
-    def is_settled(self) -> bool:
-        """Whether it is certain where a signal reaches the process."""
-        return self.is_gone or not (self.is_new or self.leaves)
-
-    @property
     def is_used(self) -> bool:
         """Whether a process here has one of the ghost's descriptors open."""
         return any(self.handles.values())

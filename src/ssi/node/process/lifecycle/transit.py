@@ -9,6 +9,9 @@ from collections.abc import Iterable
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.ghost import Ghost
 
+UNBORN = 0
+"""The PID of each starting body whose process ssid has not heard of yet."""
+
 
 class Transit(enum.Flag):
     """A PID's phases on one node. A process can be back before its departure is cleared away."""
