@@ -16,7 +16,7 @@ from ssi.common import wire
 from ssi.node.base.smallfiles import read_text
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.watched import Watched, wait_first
-from ssi.node.migration.files.locks import Locks, find_waiting, list_takers
+from ssi.node.migration.files.locks import Lock, Locks, find_waiting, list_takers
 from ssi.node.migration.move.imaging import Criu
 from ssi.node.migration.move.protocol import Outcome, TargetStep
 from ssi.node.migration.move.spec import File, Spec
@@ -147,6 +147,10 @@ class Arrival(Progress):
         return [member.body for member in self.members if member.body]
 
     @property
+    def locks(self) -> list[Lock]:
+        return [lock for member in self.members for lock in member.spec.locks]
+
+    @property
     def continues(self) -> bool:
         return self.step is TargetStep.CONTINUE
 
@@ -205,7 +209,7 @@ class Arrival(Progress):
         if self.stage == Stage.READY:
             if self.takers:
                 await locks.wait_queued(self.takers)
-            await locks.check(self.spec.locks, {taker.pid for taker in self.takers})
+            await locks.check(self.locks, {taker.pid for taker in self.takers})
         elif self.stage == Stage.REFUSED:
             raise criu.CannotMove("the process stays on its node")
         else:
@@ -226,7 +230,7 @@ class Arrival(Progress):
         arrival.given_up = (directory / GIVEN_UP).exists()
         if saved["criu"]:
             arrival.restorer = calls.watch_again(*saved["criu"])
-        if arrival.spec.locks:
+        if arrival.locks:
             waiting = {pid for pid, _, _ in find_waiting()}
             arrival.takers = [
                 calls.watch(pid) for pid in list_takers(directory.name) if pid in waiting
@@ -240,13 +244,15 @@ class Arrival(Progress):
         kernel.write_line(self.directory / RECORD, wire.encode(saved))
 
     async def has_locks(self) -> bool:
-        """Wait until all takers have ended; return whether the process has its locks."""
-        if not self.spec.locks:
+        """Wait until all takers have ended; return whether each member has its locks."""
+        if not self.locks:
             return True
         for taker in self.takers:
             await taker.ended.wait()
-        has = {(lock.kind, lock.inode) for lock in self._criu.list_locks(self.pid)}
-        lacks = [lock for lock in self.spec.locks if (lock.kind, lock.inode) not in has]
-        for lock in lacks:
-            logger.error("process %d is killed, having lost its lock of %s", self.pid, lock.path)
+        lacks = []
+        for spec in (member.spec for member in self.members):
+            has = {(lock.kind, lock.inode) for lock in self._criu.list_locks(spec.pid)}
+            lacks += [(spec.pid, one) for one in spec.locks if (one.kind, one.inode) not in has]
+        for pid, lock in lacks:
+            logger.error("process %d is killed, having lost its lock of %s", pid, lock.path)
         return not lacks

@@ -142,7 +142,7 @@ class Arrivals:
         pid, spec = arrival.pid, arrival.spec
         self._kernel.hit("arrival-begun")
         self._criu.set_clocks(arrival.directory, spec.clocks.now())
-        await self._locks.check(spec.locks)
+        await self._locks.check(arrival.locks)
         self._criu.check_room(pid, arrival.directory)
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
         await self._reap_collected(arrival)
@@ -158,6 +158,7 @@ class Arrivals:
                 await self._restore_with_children(arrival)
         for one in arrival.descendants:
             one.body = self._bodies.expect_in_place(one.make_body(self._bodies), one.spec.pid)
+            self._kernel.raise_usage(one.spec.pid, *one.spec.usage)
         self._family.restore_stops(pid, spec.children)
         arrival.save(self._kernel)
         self._kernel.hit("arrival-ready", arrival.criu_pid)

@@ -64,6 +64,7 @@ class Dump(Progress):
     """CRIU, from its start."""
     mode: TransferMode = TransferMode.BY_CRIU
     """How the memory of the process travels."""
+    descendants: Sequence[int] = ()
     stage: enum.IntEnum = dataclasses.field(default=Stage.RUNS, kw_only=True)
     line: socket.socket | None = None
     """The connection for the images."""
@@ -150,7 +151,8 @@ class Dump(Progress):
 
     async def _prepare(self) -> Answer:
         try:
-            self.nices = self._criu.read_nices(self.pid)
+            for pid in self.pid, *self.descendants:
+                self.nices |= self._criu.read_nices(pid)
             if self.prepare:
                 await self.prepare()
         except CannotMove as error:
@@ -190,7 +192,7 @@ class Dumps:
         directory.mkdir(mode=0o700, parents=True)
         with on_failure(lambda: self._criu.remove_directory(directory)):
             dumper = self._criu.start_dump(move, [pid, *descendants], directory, mode)
-        dump = Dump(self._kernel, self._criu, pid, start_time, directory, dumper, mode)
+        dump = Dump(self._kernel, self._criu, pid, start_time, directory, dumper, mode, descendants)
         self._add(dump)
         return dump
 
