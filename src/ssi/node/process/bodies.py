@@ -17,6 +17,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from ssi.common.errors import SsiError
 from ssi.node.base.pids import origin_of
+from ssi.node.base.surviving import surviving
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
@@ -309,7 +310,9 @@ class Bodies(Driver[Body]):
             self._delivered.append(once)
             for pid in self._list_targets(body, from_terminal=got.code == SI_KERNEL):
                 # The process has ended, its PID is a thread's, or its queue of signals is full.
-                with contextlib.suppress(OSError):
+                with surviving(
+                    "deliver a signal", errno.ESRCH, errno.ENOENT, errno.EINVAL, errno.EAGAIN
+                ):
                     self._kernel.deliver(pid, got.number, got.pid, got.uid, got.value)
         return once in self._delivered
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import bisect
 import contextlib
 import dataclasses
+import errno
 import functools
 import itertools
 import os
@@ -27,6 +28,7 @@ from ssi.node.base.libc import syscall
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
 from ssi.node.base.smallfiles import on_failure, read_record
+from ssi.node.base.surviving import surviving
 from ssi.node.process import positions
 from ssi.node.process.pipes import Pipe, read_pipe
 from ssi.node.userland.root import SYSROOT
@@ -96,7 +98,7 @@ def list_inherited(pid: int) -> list[Open]:
     """Return the descriptors of `pid` that an exec leaves open; raises OSError."""
     found = []
     for fd in sorted(int(name) for name in os.listdir(f"/proc/{pid}/fd")):
-        with contextlib.suppress(OSError):  # the descriptor has just been closed
+        with surviving("read a descriptor", errno.ENOENT, errno.ESRCH, errno.EBADF):  # just closed
             one = _read_open(pid, fd)
             if not one.flags & os.O_CLOEXEC:
                 found.append(one)

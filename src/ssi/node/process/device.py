@@ -33,6 +33,7 @@ from ssi.node.base.fuse import DIRECT_IO, Op
 from ssi.node.base.fusechannel import Answer
 from ssi.node.base.libc import syscall
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.surviving import surviving
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import wait_until
 from ssi.node.porter.frames import MOST_IO, Kind
@@ -411,6 +412,6 @@ class Device:
 
     def _notify(self, kernel_handle: int) -> None:
         """Announce events to the kernel, which then polls for them."""
-        # ENODEV, EBADF or ENOENT: the channel or the polled file is closed.
-        with contextlib.suppress(OSError):
+        # The channel or the polled file is closed.
+        with surviving("announce a poll event", errno.ENODEV, errno.EBADF, errno.ENOENT):
             os.write(self._fd, fuse.pack_notice(fuse.NOTIFY_POLL, _HANDLE.pack(kernel_handle)))

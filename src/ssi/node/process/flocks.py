@@ -8,7 +8,7 @@ own file, and a body's file hands flock() over to a descriptor of the remote dev
 
 from __future__ import annotations
 
-import contextlib
+import errno
 import fcntl
 import logging
 import os
@@ -16,6 +16,7 @@ import re
 
 from ssi.node.base.processes import list_userland
 from ssi.node.base.smallfiles import read_record
+from ssi.node.base.surviving import surviving
 from ssi.node.process.device import duplicated
 
 logger = logging.getLogger(__name__)
@@ -45,7 +46,8 @@ def find_locker(pid: int, fd: int) -> int:
 def retake_all() -> None:
     """Retake the locks of a lost node's ghosts here, unless other processes took them first."""
     for pid in list_userland():
-        with contextlib.suppress(OSError):  # the process has ended
+        # The process has ended, or closed a descriptor.
+        with surviving("retake a lock", errno.ENOENT, errno.ESRCH, errno.EBADF):
             for name in os.listdir(f"/proc/{pid}/fd"):
                 if held := find_held(pid, int(name)):
                     _take(pid, int(name), held)

@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable
 from ssi.common.errors import NodeLost
 from ssi.node.base.caller import read_caller, read_memory
 from ssi.node.base.smallfiles import read_record
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.porter.frames import About, Flag, Frame, Kind, Operation, Type, end_of
@@ -145,8 +146,7 @@ class RemoteFiles(Owner):
 
     async def cancel(self, wanted: Wanted) -> None:
         """Interrupt a pending request."""
-        # EIO, which has no class: no ghost is left.
-        with contextlib.suppress(OSError):
+        with surviving("cancel a remote call", errno.EIO):  # no ghost is left
             owner = self._porter.owner(self._bodies.of(wanted.handle)[0].now.home)
             self._porter.cancel_there(owner, Kind.FILE, wanted.number | AGAIN)
 

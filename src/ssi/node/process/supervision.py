@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import errno
 import fcntl
 import os
 import signal
@@ -36,6 +37,7 @@ from ssi.node.base.processes import (
     start_of,
 )
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread, wait_at_most, wait_readable
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -115,7 +117,8 @@ def _read_exit(process: ServiceProcess, pidfd: int) -> int | None:
         # The kernel reaps an orphan itself. The pidfd wakes ssid before it has the status.
         if fields[STATE] in "ZX" and int(fields[START]) == process.start_time:
             return int(fields[EXIT_CODE])
-    with contextlib.suppress(OSError):  # ESRCH; ENOTTY or EINVAL from an older kernel
+    # An older kernel lacks the call.
+    with surviving("read an exit status", errno.ESRCH, errno.ENOTTY, errno.EINVAL):
         known, status = _INFO.unpack(
             fcntl.ioctl(pidfd, _PIDFD_GET_INFO, _INFO.pack(_PIDFD_INFO_EXIT, 0))
         )
@@ -223,7 +226,10 @@ class ServiceSupervisor:
                 return os.waitstatus_to_exitcode(status)
         # The process is not the launcher's child, or the launcher was killed.
         # ESRCH or ENOENT if it is gone; EINVAL if only its group or session has the number.
-        with contextlib.suppress(OSError), closing_fd(os.pidfd_open(process.pid)) as pidfd:
+        with (
+            surviving("watch a process", errno.ESRCH, errno.ENOENT, errno.EINVAL),
+            closing_fd(os.pidfd_open(process.pid)) as pidfd,
+        ):
             if start_of(process.pid) == process.start_time:
                 await wait_readable(pidfd)
                 ended = _read_exit(process, pidfd)

@@ -9,7 +9,6 @@ and held. A file's handle (name_to_handle_at) is unique, even when the inode is 
 from __future__ import annotations
 
 import bisect
-import contextlib
 import errno
 import os
 import stat
@@ -19,6 +18,7 @@ from pathlib import Path
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, Natural, Record
+from ssi.node.base.surviving import surviving
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files.links import DELETED, find_link
 from ssi.node.process.descriptors import SHARED_MEMORY, flags_of, list_open
@@ -180,7 +180,7 @@ def find_sizes(belongings: Belongings) -> dict[str, int]:
     sizes: dict[str, int] = {}
     for file in belongings.list_named():
         there = _locate(file.path)
-        with contextlib.suppress(OSError):
+        with surviving("look at a saved process's file", errno.ENOENT, errno.ENOTDIR):
             status = Path(there).lstat()
             if identify(there, follow=False) != file.identity:
                 raise CannotMove(f"{file.path} is another file by now")

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-import contextlib
+import errno
 import os
 import socket
 import struct
@@ -15,6 +15,7 @@ from typing import TypeVar
 
 from ssi.common.errors import ProtocolError
 from ssi.node.base.smallfiles import read_bytes, write_bytes
+from ssi.node.base.surviving import surviving
 from ssi.node.migration.memory import pages
 from ssi.node.migration.memory.pages import Received
 
@@ -98,6 +99,6 @@ async def alone(
                 thread, work, connection, directory
             )
         except asyncio.CancelledError:
-            with contextlib.suppress(OSError):  # ENOTCONN, or EBADF after a close
+            with surviving("shut down a move's connection", errno.ENOTCONN, errno.EBADF):
                 connection.shutdown(socket.SHUT_RDWR)
             raise

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base.caller import Caller
+from ssi.node.base.surviving import surviving
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.ics.ics import Ics, Stream
@@ -319,7 +320,7 @@ class Departures:
             dump.decide(STAYS)
             if dump.mode == TransferMode.LATER or not is_dumped:
                 # CRIU may be waiting for the receiver of the pages, and so may the page server.
-                with contextlib.suppress(OSError):  # ENOTCONN, or EBADF after a close
+                with surviving("shut down a move's connection", errno.ENOTCONN, errno.EBADF):
                     connection.shutdown(socket.SHUT_RDWR)
             await dump.criu.wait_end()
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message
 from ssi.node.base import features
+from ssi.node.base.surviving import surviving
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import LONGEST_ANSWER, make_ghost
 from ssi.node.migration.criu.criu import CannotMove
@@ -187,7 +188,9 @@ class Files:
         others = set(list_people()) - self._locator.hidden - {pid}
         for other, fd, shown in await asyncio.to_thread(_list_remote, others):
             # The descriptor is closed, of another device (ENXIO), or has no ghost (EIO).
-            with contextlib.suppress(OSError):
+            with surviving(
+                "find a handle", errno.ENOENT, errno.ESRCH, errno.EBADF, errno.ENXIO, errno.EIO
+            ):
                 handle = shown or await self._device.find_handle(other, fd)
                 if kind_of(handle) == Kind.FILE:
                     body, theirs = self._locator.bodies.of(handle)
@@ -199,7 +202,10 @@ def refuse_descriptors(pid: int, halves: Collection[int]) -> None:
     """Make the sending of a descriptor fail for these sockets of a ghost or remnant."""
     for fd in halves:
         # The ghost has ended or closed the socket, or the kernel lacks SO_PASSRIGHTS.
-        with contextlib.suppress(OSError), duplicated_socket(pid, fd) as far:
+        with (
+            surviving("clear SO_PASSRIGHTS", errno.ESRCH, errno.EBADF, errno.ENOPROTOOPT),
+            duplicated_socket(pid, fd) as far,
+        ):
             pass_descriptors(far.fileno(), passes=False)
 
 

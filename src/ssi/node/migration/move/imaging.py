@@ -15,6 +15,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from ssi.node.base import processes
+from ssi.node.base.surviving import surviving
 from ssi.node.cluster.ics import landing
 from ssi.node.migration.criu import cpu, criu, rewrite, watched
 from ssi.node.migration.criu.clocks import Clocks
@@ -53,7 +54,8 @@ class Criu:
 
     def has_events(self, pid: int, watches: Collection[int]) -> bool:
         """Return whether a held process has inotify events, which CRIU does not take along."""
-        with contextlib.suppress(OSError):  # the process has been killed
+        # The process may have been killed.
+        with surviving("look for inotify events", errno.ENOENT, errno.ESRCH, errno.EBADF):
             return any(unsupported.has_unread(pid, fd) for fd in watches)
         return False
 

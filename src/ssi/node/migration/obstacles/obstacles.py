@@ -28,6 +28,7 @@ from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import has_flag, is_ending, join_masks, list_pids, read_status
 from ssi.node.base.smallfiles import read_bytes, read_record
+from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.migration.criu.criu import CannotMove
@@ -170,7 +171,7 @@ async def _run_unless_blocked(look: Callable[[], list[str]]) -> list[str]:
     used: collections.deque[float] = collections.deque(maxlen=STILL_S)
     try:
         while not (await asyncio.wait([task], timeout=1))[0]:
-            with contextlib.suppress(OSError):  # the thread has just ended
+            with surviving("read a thread's clock", errno.EINVAL):  # the thread has just ended
                 used.extend(map(time.clock_gettime, clocks))
             if len(used) == STILL_S and used[0] == used[-1]:
                 raise CannotMove("the process waits for the root", number=errno.EAGAIN)

@@ -9,6 +9,7 @@ such an object stays.
 from __future__ import annotations
 
 import contextlib
+import errno
 import functools
 import os
 import re
@@ -17,6 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.node.base.smallfiles import read_bytes
+from ssi.node.base.surviving import surviving
 from ssi.node.process.descriptors import KCMP_FILE, OpenFiles, compare, list_open, list_others
 from ssi.node.process.jobcontrol import parent_of
 
@@ -90,7 +92,7 @@ def _inspect(pid: int) -> Iterator[tuple[str, int]]:
                 fd = ordered.find(functools.partial(compare, pid, other, KCMP_FILE, second=theirs))
                 if fd is not None:
                     yield f"descriptor {fd} is {COUNTERS[counters[fd]]}", other
-        with contextlib.suppress(OSError):  # the other process has ended
+        with surviving("read a process's mappings", errno.ENOENT, errno.ESRCH):  # it has ended
             if memory:
                 has = {key for key, _ in _MAPPING.findall(read_bytes(f"/proc/{other}/maps"))}
                 has |= {_key_of(other, fd) for fd, name in opened if _is_memory(name)}
