@@ -451,3 +451,30 @@ def test_a_parent_hears_of_children_whose_home_has_died(trio: Cluster) -> None:
         assert parent.wait(child) == signal.SIGTERM
     parent.end()
     check_empty(trio)
+
+
+@pytest.mark.parametrize("loss", ["remnant", "home"])
+def test_a_parent_keeps_children_that_outlive_its_remnant(trio: Cluster, loss: str) -> None:
+    trio.reset(1, 2, 3)
+    parent = Parent(trio)
+    move(trio, parent.pid, 2)
+    stays, moved = parent.fork(), parent.fork()
+    move(trio, moved, 3)
+    move(trio, parent.pid, 1)
+    if loss == "home":
+        trio.crash(2)
+        assert parent.wait(stays) == signal.SIGKILL
+    else:
+        run_in_ramdisk(trio, 2, f"kill -KILL {parent.pid}")
+    for child in [moved] if loss == "home" else [moved, stays]:
+        for number, status in (
+            (signal.SIGSTOP, signal.SIGSTOP << 8 | 0x7F),
+            (signal.SIGCONT, CONTINUED),
+            (signal.SIGTERM, signal.SIGTERM),
+        ):
+            parent.ask("kill", child, number)
+            assert parent.wait(child) == status
+    assert parent.ask("poll") == ["none"]
+    parent.end()
+    trio.reset(1, 2, 3)
+    check_empty(trio)

@@ -24,7 +24,6 @@ class GhostProgram(Program):
         self.target, self.command = target, command
         self._line, self._untaken = None, {}
         self._is_orphaned = self._must_look = False
-        process.was_ghost = True
         super().__init__(process)
         self.world.spawn(self._run())
 

@@ -77,7 +77,7 @@ class Process:
             raise FileExistsError(errno.EEXIST, "the PID is taken")
         self.group, self.session = (parent.group, parent.session) if parent else (self.pid,) * 2
         self.status = self.program = self.tracer = None
-        self.is_stopped = self.was_ghost = False
+        self.is_stopped = False
         self.change = None
         """The last stop or continuation that the parent can see."""
         self.pending, self.received, self.on_end = [], set(), []
@@ -115,8 +115,6 @@ class Process:
         self.status = status
         self.program.close()
         for child in self.children:
-            if self.was_ghost and self.node.is_arriving(self.pid):
-                self.world.untied.add(child.pid)
             child.parent = None
             child.program.on_orphan()
             child._tell_parent()
@@ -278,8 +276,8 @@ class Kernel:
 
     # -- waits -----------------------------------------------------------------------------------
 
-    async def wait_status(self, pid):
-        process = self._all.get(pid, types.SimpleNamespace(status=0))
+    async def wait_status(self, pid, *, unknown=0):
+        process = self._all.get(pid, types.SimpleNamespace(status=unknown))
         await self._changes.wait_for(lambda: process.status is not None)
         return process.status
 

@@ -161,6 +161,11 @@ class Story:
     def cut(self, _, node, __):
         node.cut()
 
+    def kill_remnant(self, _, node, __):
+        process = node.processes.get(PID)
+        if process and node is not self.home and process.program.name == "onnode":
+            process.end()
+
     def kill_stand_in(self, _, node, number):
         """Kill a stand-in, but not the parent of a body: no other process hears its stops."""
         launchers = [one for one in node.processes.values() if one.program.name == "launcher"]
@@ -182,21 +187,11 @@ class Story:
             self._check(pid)
         assert all(ssid.is_dead or task.done() for ssid, task in self.requests), "a request hangs"
 
-    def _has_lost_tie(self, pid):
-        """Return whether a child has outlived its home, or its parent's remnant.
-
-        Its parent then hears of a SIGKILL, and the signals that its ghost had are lost.
-        """
-        if pid == PID or not self.world.restarts or pid not in self.world.untied:
-            return False
-        is_orphan = not self.where(self.parents[pid])
-        return self.world.exits[pid] == [signal.SIGKILL] or (is_orphan and self.world.crashes)
-
     def _check(self, pid):
         world, running = self.world, self.world.list_running(pid)
         for one in world.list_copies(pid):
             assert not one.tracer, "a copy is held for ever"
-        if not self.home.is_up or (running and self._has_lost_tie(pid)):
+        if not self.home.is_up:
             return
         if any(not parent.is_stopped for parent in world.list_running(self.parents[pid])):
             assert len(world.exits[pid]) == (not running), (

@@ -8,7 +8,7 @@ import signal
 
 import pytest
 
-from simulation.kernel import PID, ROOT
+from simulation.kernel import PID, ROOT, STOPPED
 from simulation.outcomes import DEATHS, ENDS, HOME, MOVES, POINTS, SOURCE, STAYS, TARGET, WAYS
 from simulation.story import EXITED, Story
 from simulation.world import simulate
@@ -17,6 +17,7 @@ from ssi.node.process.foreign import STARTS_S
 from ssi.node.process.inquiries import Reply
 from ssi.node.process.lifecycle.body import Phase, on_drop
 from ssi.node.process.lifecycle.transit import Transit
+from ssi.node.process.ties import KEPT_S
 
 SEEDS = range(2)
 
@@ -237,7 +238,7 @@ def test_a_request_about_an_unknown_pid_waits_for_no_later_start():
 
 
 @pytest.mark.parametrize("point", ["arrival-called", "arrival-restoring", "arrival-ready"])
-def test_a_parent_hears_that_its_remnant_is_lost_although_ssid_dies(point):
+def test_a_parent_keeps_its_child_although_a_failed_arrival_costs_the_remnant(point):
     async def play(story, nodes):
         await move(story, PID, 2)
         child = story.fork(PID)
@@ -247,7 +248,9 @@ def test_a_parent_hears_that_its_remnant_is_lost_although_ssid_dies(point):
             set_fault(nodes[3], "departure-ready", "criu")
         story.move(PID, nodes[2])
         await check_outcome(story, PID, STAYS, 3, 2)
-        assert story.world.exits[child] == [signal.SIGKILL]
+        story.exit(child)
+        await story.settle()
+        assert story.world.exits[child] == [EXITED]
 
     run(play)
 
@@ -301,7 +304,7 @@ def test_a_signal_and_a_kill_do_not_wait_for_the_copy_of_an_unrecorded_arrival()
     run(play)
 
 
-def test_a_mere_restart_of_ssid_excuses_no_false_report_of_a_childs_death():
+def test_a_false_report_of_a_childs_death_fails_a_story():
     async def play(story, nodes):
         child = story.fork(PID)
         await move(story, PID, 2)
@@ -348,5 +351,81 @@ def test_a_ghost_that_stands_still_lets_no_parent_collect_its_child_twice(late):
         story.resume()
         await story.settle()
         assert story.world.exits[child] == [EXITED]
+
+    run(play)
+
+
+async def lose_tie(story, loss):
+    """Return a child on node 3 whose parent, on node 1, has lost its remnant on node 2."""
+    await move(story, PID, 2)
+    child = story.fork(PID)
+    await move(story, child, 3)
+    await move(story, PID, 1)
+    home = story.world.nodes[2]
+    if loss == "remnant":
+        home.processes[PID].end()
+    else:
+        home.crash(reboots=loss == "reboot")
+    await story.settle()
+    return child
+
+
+@pytest.mark.parametrize("then", ["nothing", "restart 1", "restart 3", "visit"])
+@pytest.mark.parametrize("loss", ["remnant", "home", "reboot"])
+def test_a_parent_hears_the_true_end_of_a_child_that_has_lost_its_tie(loss, then):
+    async def play(story, nodes):
+        child = await lose_tie(story, loss)
+        if then == "visit":
+            await move(story, child, 1)
+            await (move(story, PID, 3) if loss == "home" else move(story, child, 3))
+        elif then != "nothing":
+            nodes[int(then[-1])].kill_ssid()
+        await story.settle()
+        for node in nodes[1], nodes[3]:
+            story.signal_by_ssid(child, node, 0)
+        await story.settle()
+        assert len(story.accepted[child]) == 2
+        story.exit(child)
+        await story.settle()
+        assert story.world.exits[child] == [EXITED]
+
+    run(play)
+
+
+@pytest.mark.parametrize("loss", ["remnant", "home"])
+def test_a_parent_hears_the_stops_of_a_child_that_has_lost_its_tie(loss):
+    async def play(story, nodes):
+        child = await lose_tie(story, loss)
+        nodes[3].processes[child].stop()
+        await story.settle()
+        assert nodes[1].processes[child].change == STOPPED
+        nodes[1].kill_ssid()
+        nodes[3].processes[child].resume()
+        await story.settle()
+        assert not nodes[1].processes[child].is_stopped
+
+    run(play)
+
+
+@pytest.mark.parametrize(("loss", "target"), [("remnant", 2), ("home", 3), ("reboot", 2)])
+def test_a_parent_takes_along_an_end_that_no_other_node_knows(loss, target):
+    async def play(story, _):
+        child = await lose_tie(story, loss)
+        story.stop()
+        story.exit(child)
+        await asyncio.sleep(2 * KEPT_S)
+        await move(story, PID, target)
+        story.resume()
+        await story.settle()
+        assert story.world.exits[child] == [EXITED]
+
+    run(play)
+
+
+@pytest.mark.parametrize("loss", ["remnant", "reboot"])
+def test_a_parent_does_not_move_to_where_it_would_lose_its_child(loss):
+    async def play(story, nodes):
+        await lose_tie(story, loss)
+        assert "as an orphan" in await story.move(PID, nodes[2])
 
     run(play)

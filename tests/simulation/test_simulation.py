@@ -78,7 +78,20 @@ async def parent_and_child(world):
     await story.finish(parent_first=world.random.random() < 0.3)
 
 
-@pytest.mark.parametrize("story", [one_process, parent_and_child])
+async def child_of_another_home(world):
+    """The child's home may die without the parent's home."""
+    story = Story(world)
+    await story.begin(by_onnode=True)
+    await asyncio.sleep(1)
+    story.fork(PID)
+    for pid in world.random.sample(list(story.parents), k=2):
+        await story.move(pid, world.nodes[world.random.choice([1, 3])])
+    world.nodes[2].fuse = world.random.randint(0, 20), world.random.random() < 0.7
+    await play(story, ["move", "move", "kill_remnant"], ("exit", "stop", "kill_ssid", "cut"))
+    await story.finish(parent_first=world.random.random() < 0.3)
+
+
+@pytest.mark.parametrize("story", [one_process, parent_and_child, child_of_another_home])
 def test_the_invariants_hold(story):
     for seed in range(SEED, SEED + RUNS):
         simulate(story, seed, bad_luck=BAD_LUCK)

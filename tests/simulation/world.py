@@ -22,7 +22,6 @@ from simulation.kernel import HOME, PID, Kernel, Process, returns, returns_later
 from simulation.launchers import Client, Launcher
 from simulation.network import Ics
 from ssi.common.changes import Changes
-from ssi.node.base.pids import origin_of
 from ssi.node.cluster.state.view import Node as Member
 from ssi.node.cluster.state.view import NodeState, View
 from ssi.node.daemon.applets import onnode
@@ -95,8 +94,6 @@ class World:
         """The wait statuses that its parent has collected, for each PID."""
         self.failures, self.history, self.connections, self.landings = [], [], [], {}
         self.starts = self.crashes = 0
-        self.untied = set()
-        """The children that have lost their home, or their parent's remnant in a failed arrival."""
         self.restarts = set()
         """The nodes whose ssid has died."""
         self._tasks, self._loop = {}, asyncio.get_running_loop()
@@ -187,11 +184,6 @@ class Node:
         """Have a process execute `criu restore`."""
         self.world.spawn(Restored(process, move).run(comes_home=comes_home))
 
-    def is_arriving(self, pid):
-        """Return whether the images of a process have come, and are not cleared away."""
-        moves = (move for move, images in self.images.items() if pid in images)
-        return any((self.directory / "arrivals" / move).exists() for move in moves)
-
     def _start_ssid(self):
         self.world.log(self, "ssid starts")
         self.ssid = Ssid(self)
@@ -226,22 +218,23 @@ class Node:
         if self.is_up and self.directory == directory:
             self._start_ssid()
 
-    def crash(self):
+    def crash(self, *, reboots=None):
+        """Chance decides whether the node boots again, unless `reboots` does."""
         if self.is_up:
             self.world.log(self, "crashes")
             self.world.crashes += 1
             for process in self.processes.values():
                 process.status = signal.SIGKILL
-                if origin_of(process.pid) == self.number:
-                    self.world.untied.add(process.pid)
             self.is_up, self.processes = False, {}
             self.kill_ssid()
-            self.world.spawn(self._fence())
+            self.world.spawn(self._fence(reboots))
 
-    async def _fence(self):
+    async def _fence(self, reboots):
         await asyncio.sleep(self.world.random.choice([0.01, 0.5]))
         self.world.announce(self, NodeState.DOWN)
-        if self.number != HOME and self.world.random.random() < 0.7:
+        if reboots is None:
+            reboots = self.number != HOME and self.world.random.random() < 0.7
+        if reboots:
             await asyncio.sleep(2)
             self.boot()
 

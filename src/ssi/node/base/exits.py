@@ -23,12 +23,12 @@ _UNKNOWN = 255 << 8
 """Before 6.15 Linux forgets the status of a reaped process, and 0 would claim a success."""
 
 
-async def wait_status(pid: int) -> int:
-    """Wait until a process has ended, and return its wait status; 0 for an unknown PID."""
+async def wait_status(pid: int, *, unknown: int = 0) -> int:
+    """Wait until a process has ended, and return its wait status; `unknown` for a free PID."""
     try:
         fd = os.pidfd_open(pid)
     except ProcessLookupError:
-        return 0
+        return unknown
     with closing_fd(fd):
         await wait_readable(fd)
         # X: the parent is reaping the process, and the pidfd does not have the status yet.

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import errno
-import signal
 from collections.abc import AsyncIterator, Collection, Sequence
 from pathlib import Path
 
@@ -51,6 +51,8 @@ class Child(Record):
     node: Natural
     """The node on which the child is below its parent's ghost or remnant."""
     stops: Stops | None = None
+    status: messages.Status | None = None
+    """The end that the child's placeholder has got, and that no node may know any more."""
 
 
 class Family:
@@ -82,20 +84,20 @@ class Family:
         for pid in self._kernel.list_children(parent):
             ghost = self._ghosts.find(pid)
             away = ghost is not None and ghost.now.kind == Kind.PLACEHOLDER
-            node = ghost.now.below if ghost and away else self.locator.node
+            node = ghost.now.reporter if ghost and away else self.locator.node
+            status = ghost.now.known_end if ghost and away else None
             group, session = self._kernel.group_of(pid), self._kernel.session_of(pid)
             with contextlib.suppress(ProcessLookupError):
                 whose = self._kernel.read_caller(pid)
                 uid, gid = whose.uids[0], whose.gids[0]
-                found.append(
-                    Child(pid, group, session, uid, gid, node, self._kernel.read_stops(pid))
-                )
+                stops = self._kernel.read_stops(pid)
+                found.append(Child(pid, group, session, uid, gid, node, stops, status))
         # A group's leader first: the others join it.
         return sorted(found, key=lambda child: child.group != child.pid)
 
     async def report_moved(self, parent: int, children: Collection[Child], node: int) -> None:
         """Tell the parent's ghost and remnants on other nodes the target of its move."""
-        request = messages.ParentMoves(parent, node, [child.pid for child in children])
+        request = messages.ParentMoves(parent, node)
         # A child that has moved also has a ghost at home, below the parent's ghost or remnant.
         nodes = {one for child in children for one in (child.node, origin_of(child.pid))}
         for other in sorted(nodes - {0, self.locator.node}):
@@ -213,7 +215,9 @@ class Family:
             await self._ghosts.stop_again(ghost)
             await wait_until(lambda: self._kernel.is_stopped(pid), timeout_s=STOPS_S)
 
-    async def expect(self, parent: int, children: Sequence[Child], directory: Path) -> list[Child]:
+    async def expect(
+        self, parent: int, children: Sequence[Child], source: int, directory: Path
+    ) -> list[Child]:
         """Write the file from which CRIU creates placeholders; return the absent children.
 
         The parent's children here must be held. Raises OSError if another process here has the PID
@@ -221,7 +225,7 @@ class Family:
         """
         away, here = [], []
         for child in children:
-            if child.node == self.locator.node:
+            if child.node == self.locator.node and self._kernel.parent_of(child.pid) == parent:
                 continue
             if not await self.locator.stand_ins.make_room(child.pid):
                 raise FileExistsError(
@@ -238,15 +242,17 @@ class Family:
                     f"its child {child.pid} is on node{self.locator.node} as an orphan: "
                     "move the child away first",
                 )
-            away.append(child)
+            # A child that has vanished here is sought by its placeholder, from any other node on.
+            is_lost = child.node == self.locator.node
+            away.append(dataclasses.replace(child, node=source) if is_lost else child)
         self._settled[parent] = asyncio.Event()
         for child in here:
             if (ghost := self._ghosts.find(child.pid)) and ghost.now.kind == Kind.REMNANT:
                 # The child has moved on, and the parent is going to wait for this remnant.
-                self._ghosts.apply(ghost, life.on_claim, parent, child.node)
+                self._ghosts.apply(ghost, life.on_claim, parent, child.node, child.status)
         for child in away:
             new = Ghost(self._kernel.make_id(), child.pid, child.node, 0, users=Users(ended=True))
-            self._ghosts.add(life.on_claim(new, parent, child.node))
+            self._ghosts.add(life.on_claim(new, parent, child.node, child.status))
         lines = (
             f"{child.pid} {child.group} {child.session} {child.uid} {child.gid} {child.node}\n"
             for child in away
@@ -287,15 +293,8 @@ class Family:
     # -- a parent's ghost and remnants -----------------------------------------------------------
 
     async def _answer_moved(self, request: messages.ParentMoves, _: Call) -> None:
-        pid, node = request.pid, request.node
-        if ghost := self._ghosts.find(pid):
-            self._ghosts.apply(ghost, life.on_parent_move, node)
-        for child in request.children:
-            status = self._ghosts.held_ends.get(child)
-            # A later process may have the PID.
-            if status is not None and not self._kernel.exists(child):
-                change = messages.ChildChanged(pid, child, status)
-                self._tasks.spawn(self.rpc.tell(node, change))
+        if ghost := self._ghosts.find(request.pid):
+            self._ghosts.apply(ghost, life.on_parent_move, request.node)
 
     async def _answer_reaped(self, request: messages.ChildReaped, call: Call) -> None:
         self._ghosts.held_ends.forget(request.pid)
@@ -358,4 +357,4 @@ class Family:
     async def _answer_lost(self, request: messages.ChildrenLost, call: Call) -> None:
         for ghost in self._list_placeholders(request.parent):
             if ghost.now.below == call.node:
-                self._ghosts.apply(ghost, life.on_status, signal.SIGKILL)
+                self._ghosts.apply(ghost, life.on_doubt)

@@ -105,8 +105,12 @@ class Foreign:
         if self._rpc.is_alive(self._locator.find(request.pid)):
             with contextlib.suppress(NodeLost):
                 return await self._ask_started(request)
+        return await self._ask_each(sorted(self._rpc.alive), request)
+
+    async def _ask_each(self, nodes: list[int], request: Inquiry) -> Reply:
+        """Return the reply of the first node that has the process."""
         reply = NOBODY
-        for one in sorted(self._rpc.alive):
+        for one in nodes:
             reply = await self._rpc.ask_or(one, request, NOBODY)
             if reply.error != errno.ESRCH:
                 break
@@ -138,8 +142,7 @@ class Foreign:
                     there = NOBODY
                 if there.error == errno.ESRCH and await self._has_come_home(request):
                     return await pass_on(request, call)
-                # An ended process is a zombie until reaped, and a zombie accepts signals.
-                return TAKEN if there.error == errno.ESRCH and type(request) is Signal else there
+                return await self._ask_around(request, there, call)
             if self._locator.only_holds_pid(request.pid):
                 return NOBODY
             try:
@@ -151,6 +154,19 @@ class Foreign:
             return dataclasses.replace(reply, node=self._locator.node)
 
         return pass_on
+
+    async def _ask_around(self, request: Inquiry, there: Reply, call: Call) -> Reply:
+        """Return the reply for a ghost, whose node has given the reply `there`."""
+        if there.error != errno.ESRCH:
+            return there
+        ghost = self._locator.ghosts.find(request.pid)
+        if ghost and ghost.now.awaits_child and not self._rpc.is_up(ghost.now.node):
+            # The child may have outlived its home. A caller on another node asks all nodes itself.
+            if call.node != self._locator.node:
+                return there
+            there = await self._ask_each(self._rpc.others, request)
+        # An ended process is a zombie until reaped, and a zombie accepts signals.
+        return TAKEN if there.error == errno.ESRCH and type(request) is Signal else there
 
     async def _has_come_home(self, request: Inquiry) -> bool:
         """Wait out the arrival of a process that its source has let go; return whether it is here.

@@ -80,6 +80,8 @@ class Ghosts(Driver[Ghost]):
         """The nodes whose bodies are getting held ghosts. A report must not come before these."""
         self.on_orphan: Callable[[Cell[Ghost]], object] = lambda _: None
         """Called when the parent of a placeholder has ended."""
+        self.on_doubt: Callable[[Cell[Ghost]], object] = lambda _: None
+        """Called when no node may be reporting on the child of a placeholder."""
         for ghost in self.cells:
             self.apply(ghost, life.on_restart)
         self.follow(cluster)
@@ -121,6 +123,8 @@ class Ghosts(Driver[Ghost]):
                 self._kernel.wake(ghost.now.pid, quietly=effect is Do.WAKE)
             case Do.KILL if self._kernel.look(ghost.now) is not Sight.NOTHING:
                 self._kernel.kill(ghost.now.pid)
+            case Do.SEEK:
+                self.on_doubt(ghost)
             case Do.AWAIT_REAPED:
                 here = self._rpc.node
                 self._then(

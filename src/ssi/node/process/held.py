@@ -33,6 +33,7 @@ class Held:
         self._launcher = launcher
         self._tasks = Tasks()
         self._in_order = asyncio.Lock()
+        self._watched: set[int] = set()
         launcher.on_change = self._on_change
         recovery.on_restart.append(self._on_restart)
         ics.serve(messages.HoldGhost.answered_by(self._answer))
@@ -67,6 +68,10 @@ class Held:
                 self._tasks.spawn(self._watch(key, pid))
         return ghosts.get(request.id) is not None
 
+    def reports_on(self, pid: int) -> bool:
+        """Return whether the end of `pid` is yet to be reported as that of a held ghost."""
+        return pid in self._watched
+
     def _on_restart(self) -> None:
         """Watch the held ghosts of an earlier ssid."""
         for key in self._launcher.keys:
@@ -83,5 +88,8 @@ class Held:
 
     async def _watch(self, key: str, pid: int) -> None:
         """Report the end of a held ghost, or of the body that has come home in its place."""
-        await self._family.report_held(pid, await self._launcher.wait(key))
+        self._watched.add(pid)
+        status = await self._launcher.wait(key)
+        self._watched.discard(pid)
+        await self._family.report_held(pid, status)
         self._launcher.forget(key)

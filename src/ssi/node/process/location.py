@@ -111,6 +111,10 @@ class Locator:
         """Enter the processes that `move` is to take away, until `end_transit`."""
         self._entered[move] = dict.fromkeys(pids, Transit.LEAVING)
 
+    def expect(self, move: object, pids: Iterable[int]) -> None:
+        """Enter the processes whose images `move` brings, until `end_transit`."""
+        self._entered[move] = dict.fromkeys(pids, Transit.EXPECTED)
+
     def begin_arrival(self, move: object, pids: Iterable[int], *, is_ready: bool = False) -> None:
         """Enter the processes that `move` restores here, until `end_transit`.
 

@@ -6,6 +6,7 @@ A request may come twice. `id` is the id that a ghost shares with its body.
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Sequence
 from typing import Annotated
 
@@ -151,7 +152,6 @@ class ParentMoves(Request[None], kind="family-moved"):
 
     pid: Pid
     node: NodeNumber
-    children: Sequence[Pid]
 
 
 class ChildrenLost(Request[None], kind="family-lost"):
@@ -188,6 +188,34 @@ class ParentEnded(Request[None], kind="child-orphan"):
     """To the child's node: the parent has ended, and so its remnant is to end."""
 
     parent: Pid
+
+
+class Clue(enum.IntEnum):
+    """What a node knows of a child. A higher clue is the better one."""
+
+    NONE = 0
+    EXISTS = 1
+    """The node has the child's ghost, or the child is in a move."""
+    RUNS = 2
+    ENDED = 3
+    TIED = 4
+    """The node reports on the child unasked."""
+
+
+class Sighting(Record):
+    clue: Clue
+    status: Status = 0
+    """For a child that runs there or has ended."""
+    moves: Natural = 0
+    """Without a clue: a number that changes whenever the child passes through the node."""
+
+
+class SeekChild(Request[Sighting], kind="child-seek"):
+    """To any node: say what is known of the child; wait a while for something else than `known`."""
+
+    parent: Pid
+    pid: Pid
+    known: Sighting | None = None
 
 
 class HeldChanged(Request[None], kind="held-changed"):

@@ -22,6 +22,7 @@ from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.location import Locator
 from ssi.node.process.recovery import Recovered, Recovery
 from ssi.node.process.standins import StandIns
+from ssi.node.process.ties import Seeker, Witness
 from ssi.node.userland.launcher import Launcher
 
 
@@ -51,6 +52,8 @@ class ProcessTable:
         self.foreign = Foreign(cluster, rpc, launcher, self.locator, ics)
         self.family = Family(rpc, self.locator, ics)
         self._held = Held(self.family, launcher, ics, recovery)
+        Seeker(rpc, self.locator)
+        Witness(self.locator, self._held, ics)
         recovery.chores[Recovered.ALL].append(porter.wait_ready)  # a leaving process gets a ghost
 
     async def recover(self) -> None:

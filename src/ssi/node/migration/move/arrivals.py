@@ -90,7 +90,7 @@ class Arrivals:
             for member in arrival.members:
                 body = self._bodies.get(member.spec.ghost)
                 member.body = body if body and body.now.is_new else None
-            self._locator.begin_arrival(arrival, arrival.pids, is_ready=True)
+            self._locator.begin_arrival(arrival.move, arrival.pids, is_ready=True)
             self._add(arrival)
 
     async def end_unrecorded(self) -> None:
@@ -128,7 +128,11 @@ class Arrivals:
         lazy = request.mode == TransferMode.LATER
         self._criu.check_capacity(request.pages, self._pagers.count_missing(), lazy=lazy)
         directory = self._criu.make_directory(move)
-        with on_failure(lambda: self._criu.remove_directory(directory)):
+        self._locator.expect(move, [request.pid, *request.descendants])
+        with (
+            on_failure(lambda: self._criu.remove_directory(directory)),
+            on_failure(lambda: self._locator.end_transit(move)),
+        ):
             members = await self._receive(request, call, directory)
             self._rpc.check_stays()
         arrival = Arrival(self._criu, directory, call.node, members, lazy=lazy)
@@ -148,7 +152,7 @@ class Arrivals:
         await self._reap_collected(arrival)
         await self._wait_children(pid)
         # CRIU looks at the process in /proc.
-        self._locator.begin_arrival(arrival, arrival.pids)
+        self._locator.begin_arrival(arrival.move, arrival.pids)
         for member in arrival.pids:
             await self._locator.notify_move(member)
         await self._free_pids(arrival)
@@ -206,7 +210,7 @@ class Arrivals:
         """Restore and hold the process in the place that this node has; raises CannotMove."""
         pid, spec = arrival.pid, arrival.spec
         try:
-            away = await self._family.expect(pid, spec.children, arrival.directory)
+            away = await self._family.expect(pid, spec.children, arrival.source, arrival.directory)
         except OSError as error:
             raise criu.CannotMove(error.strerror or "its children have no place") from error
         highest = max(self._criu.find_highest(arrival.directory), *(child.pid for child in away), 0)
@@ -287,7 +291,7 @@ class Arrivals:
             # soon as CRIU has the verdict.
             self._tasks.spawn(self._send_runs(arrival))
             await asyncio.sleep(0)
-        self._locator.end_transit(arrival)
+        self._locator.end_transit(arrival.move)
         if arrival.stood:
             arrival.stood.close()
         if continues:

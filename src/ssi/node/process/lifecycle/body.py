@@ -249,9 +249,9 @@ def on_restart(body: Body, job: tuple[int, int | None] | None, *, exists: bool) 
     elif not body.pid:
         return on_drop(body)
     elif body.status is None:
-        # Only an orphan ends without a launcher's knowledge, and no parent waits for that status.
-        unknown = SIGKILL if body.phase is Phase.ARRIVING else 0
-        body = body.do(Do.WATCH) if exists else on_status(body, unknown)
+        # Only an orphan ends without a launcher's knowledge. Its parent may live on another node,
+        # to which 0 would claim a success.
+        body = body.do(Do.WATCH) if exists else on_status(body, SIGKILL)
     return replace(body, phase=Phase.HERE) if body.phase is Phase.STARTING else body
 
 

@@ -25,6 +25,8 @@ class Do(enum.Enum):
     """Continue a stopped ghost, as the body has continued."""
     AWAIT_REAPED = enum.auto()
     """Wait until the ghost's PID is free: `on_reaped`."""
+    SEEK = enum.auto()
+    """Find out which node knows of a placeholder's child: `on_sighting`."""
 
     ROUTE = enum.auto()
     """Tell the porter where the body's handles lead."""

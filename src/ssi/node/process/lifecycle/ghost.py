@@ -74,6 +74,15 @@ class Dismissal(enum.Enum):
     """The order leaves nothing, or the ghost is dead."""
 
 
+class Tie(enum.Enum):
+    """Whether a node reports on a placeholder's child (process/ties.py)."""
+
+    IN_DOUBT = enum.auto()
+    SOUGHT = enum.auto()
+    """This node asks for the child's changes."""
+    HOLDS = enum.auto()
+
+
 class Sight(enum.Enum):
     """What a poll has found under the ghost's PID."""
 
@@ -99,6 +108,7 @@ class Ghost(Entry):
         "parent",
         "below",
         "status",
+        "former_end",
         "left_by",
         "dropped",
         "users",
@@ -123,6 +133,8 @@ class Ghost(Entry):
     """For a placeholder: the node where the parent's ghost or remnant reports on the child."""
     status: int | None = None
     """The wait status with which the ghost is to end."""
+    former_end: int | None = None
+    """The status of the child's placeholder on the parent's last node, if that had ended."""
     left_by: int = -1
     """After the body's end: the user of the fork that keeps the descriptors still in use."""
     dropped: frozenset[int] = frozenset()
@@ -137,6 +149,9 @@ class Ghost(Entry):
     dismissal: Dismissal = Dismissal.NONE
     arrives: bool = False
     """The placeholder's parent is being restored, and must get no SIGCHLD."""
+    tie: Tie = Tie.IN_DOUBT
+    search: int = 0
+    """The number of the last search for a placeholder's child."""
     is_lost: bool = False
     """`status` is for the death of the body's node."""
     change: int | None = None
@@ -199,6 +214,25 @@ class Ghost(Entry):
         """Whether this ghost only keeps descriptors, for the processes that its body has left."""
         return self.kind is Kind.GHOST and (self.left_by >= 0 or self.users.ended)
 
+    @property
+    def reporter(self) -> int:
+        """The node from which the ghost gets its state."""
+        return self.below or self.node
+
+    @property
+    def awaits_child(self) -> bool:
+        """Whether this is a placeholder that has not heard of its child's end."""
+        return self.kind is Kind.PLACEHOLDER and self.lives and self.status is None
+
+    @property
+    def known_end(self) -> int | None:
+        """The wait status of a placeholder's child, if the child has ended."""
+        return self.former_end if self.status is None else self.status
+
+    def is_in_search(self, search: int) -> bool:
+        """Return whether the answers of a search still count."""
+        return self.awaits_child and self.tie is Tie.SOUGHT and self.search == search
+
     def stands_below(self, parent: int) -> bool:
         """Return whether this is a placeholder, and a child of `parent`."""
         return self.kind is Kind.PLACEHOLDER and self.parent == parent and self.found_by != 0
@@ -234,8 +268,17 @@ def _check_nodes(ghost: Ghost, boots: Boots | None) -> Ghost:
     for node, fd in ghost.users.others:
         if boots is not None and node not in boots:
             ghost = on_close(ghost, node, fd)
-    ghost, has_died = ghost.follow(ghost.below or ghost.node, boots)
-    return on_node_lost(ghost) if has_died and not ghost.arrives else ghost
+    ghost, has_died = ghost.follow(ghost.reporter, boots)
+    if ghost.kind is Kind.PLACEHOLDER and boots is not None:
+        return _seek(on_doubt(ghost) if has_died and ghost.tie is Tie.HOLDS else ghost)
+    return on_node_lost(ghost) if has_died else ghost
+
+
+def _seek(ghost: Ghost) -> Ghost:
+    """Look for a placeholder's child, which may have outlived the process that reported on it."""
+    if ghost.tie is not Tie.IN_DOUBT or not ghost.awaits_child or ghost.arrives:
+        return ghost
+    return replace(ghost, tie=Tie.SOUGHT, search=ghost.search + 1).do(Do.SEEK)
 
 
 def _end(ghost: Ghost) -> Ghost:
@@ -562,9 +605,9 @@ def on_parent_move(ghost: Ghost, node: int) -> Ghost:
 # -- placeholders --------------------------------------------------------------------------------
 
 
-def on_claim(ghost: Ghost, parent: int, below: int) -> Ghost:
+def on_claim(ghost: Ghost, parent: int, below: int, end: int | None = None) -> Ghost:
     """A process arrives, and is going to wait for this remnant, or for a process yet unborn."""
-    kind = Kind.PLACEHOLDER
+    ghost, kind = replace(on_doubt(ghost), former_end=end), Kind.PLACEHOLDER
     return replace(ghost, kind=kind, adopted=True, parent=parent, below=below, arrives=True)
 
 
@@ -576,7 +619,27 @@ def on_arrived(ghost: Ghost) -> Ghost:
 def on_child_left(ghost: Ghost, home: int, *, has_children: bool) -> Ghost:
     """The child's home reports on the child from now on."""
     is_remnant = has_children or not ghost.users.gone
-    return replace(ghost, below=home, node=ghost.node if is_remnant else home)
+    return replace(on_doubt(ghost), below=home, node=ghost.node if is_remnant else home)
+
+
+def on_doubt(ghost: Ghost) -> Ghost:
+    """The node that is to report on the child may not do so."""
+    return replace(ghost, tie=Tie.IN_DOUBT)
+
+
+def on_sighting(ghost: Ghost, search: int, node: int, seen: messages.Sighting) -> Ghost:
+    """Of all nodes, `node` knows most of the child."""
+    if not ghost.is_in_search(search):
+        return ghost
+    if seen.clue is messages.Clue.TIED:
+        # A report of another node than the reporter has been ignored, so ask that node again.
+        tie = Tie.HOLDS if node == ghost.reporter else Tie.IN_DOUBT
+        return replace(ghost, tie=tie, below=node, boot=(0, ""))
+    if ghost.former_end is not None:
+        return on_status(ghost, ghost.former_end)
+    if seen.clue is messages.Clue.NONE:
+        return on_node_lost(ghost)
+    return ghost if seen.clue is messages.Clue.EXISTS else on_status(ghost, seen.status)
 
 
 def on_retire(ghost: Ghost, *, has_children: bool) -> Ghost:

@@ -19,6 +19,8 @@ class Transit(enum.Flag):
     NONE = 0
     STARTING = enum.auto()
     """`onnode` starts the command, which may run already and look like a process born here."""
+    EXPECTED = enum.auto()
+    """The images are coming, and may be all that is left of the process."""
     ARRIVING = enum.auto()
     """CRIU restores a body, whose process may still run on the source."""
     RETURNING = enum.auto()

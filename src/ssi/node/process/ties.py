@@ -1,0 +1,171 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The tie between a placeholder and its child: checks it, and replaces it when it is lost.
+
+A child is tied while a node reports on it unasked: it is below its parent's ghost or remnant, or
+has a held ghost. A child can outlive all these. Its placeholder's node then asks for its changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import signal
+
+from ssi.common.errors import NodeLost
+from ssi.node.base.pids import origin_of
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.process.ghosts import STOPPED
+from ssi.node.process.held import Held
+from ssi.node.process.lifecycle import ghost as life
+from ssi.node.process.lifecycle.body import Body, Phase
+from ssi.node.process.lifecycle.ghost import Ghost, Kind
+from ssi.node.process.lifecycle.table import Cell
+from ssi.node.process.lifecycle.transit import Transit
+from ssi.node.process.location import Locator
+from ssi.node.process.messages import Clue, SeekChild, Sighting
+from ssi.node.process.orders import CONTINUED
+
+LOOK_S, LOOKS = 0.25, 40
+"""No event tells ssid that an orphan has stopped, so a request looks so often."""
+KEPT_S = 60.0
+"""How long a sought child's status is kept, for a parent that moves or whose ssid is away."""
+REMEMBERED = 1000
+
+_NOTHING = Sighting(Clue.NONE)
+
+
+class Seeker:
+    """The side of the parent's node.
+
+    A placeholder ends only with a status that a node has seen, or when no node has the child. The
+    search saves nothing: it begins again for each new placeholder, and in each new ssid.
+    """
+
+    def __init__(self, rpc: Rpc, locator: Locator) -> None:
+        self._rpc = rpc
+        self._ghosts = locator.ghosts
+        self._tasks = Tasks()
+        self._ghosts.on_doubt = lambda ghost: self._tasks.spawn(self._seek(ghost, ghost.now.search))
+        for ghost in self._ghosts.cells:
+            self._ghosts.apply(ghost, life.on_doubt)
+
+    async def _seek(self, ghost: Cell[Ghost], search: int) -> None:
+        parent, pid = ghost.now.parent, ghost.now.pid
+        node = ghost.now.reporter
+        seen = await self._ask(node, SeekChild(parent, pid))
+        while ghost.now.is_in_search(search):
+            if seen.clue not in {Clue.TIED, Clue.ENDED}:
+                node, seen = await self._ask_all(SeekChild(parent, pid))
+            self._ghosts.apply(ghost, life.on_sighting, search, node, seen)
+            before = seen
+            while seen == before and ghost.now.is_in_search(search):
+                seen = await self._ask(node, SeekChild(parent, pid, before))
+                if seen.clue is Clue.EXISTS:
+                    break  # the child may run on another node by now
+
+    async def _ask_all(self, request: SeekChild) -> tuple[int, Sighting]:
+        """Return the best clue and its node. A child may pass between two nodes' answers."""
+        before = None
+        while True:
+            nodes = sorted(self._rpc.alive)
+            answers = await asyncio.gather(*(self._ask(node, request) for node in nodes))
+            node, best = max(zip(nodes, answers, strict=True), key=lambda pair: pair[1].clue)
+            if best.clue is not Clue.NONE or answers == before:
+                return node, best
+            before = answers
+
+    async def _ask(self, node: int, request: SeekChild) -> Sighting:
+        try:
+            return await self._rpc.insist(node, request, as_long_as=lambda: True)
+        except NodeLost:
+            return _NOTHING
+
+
+class Witness:
+    """The side of each other node. From the first request on, it watches for the child's end."""
+
+    def __init__(self, locator: Locator, held: Held, ics: Ics) -> None:
+        self._locator = locator
+        self._ghosts = locator.ghosts
+        self._kernel = locator.kernel
+        self._held = held
+        self._tasks = Tasks()
+        self._watched: set[tuple[int, int]] = set()
+        self._ends: dict[tuple[int, int], int] = {}
+        """The wait statuses of sought children, by the PIDs of parent and child."""
+        self._moved: collections.deque[int] = collections.deque(maxlen=REMEMBERED)
+        locator.on_move.append(self._note_move)
+        ics.serve(SeekChild.answered_by(self._answer))
+
+    async def _note_move(self, pid: int) -> None:
+        self._moved.append(pid)
+
+    async def _answer(self, request: SeekChild, _: Call) -> Sighting:
+        for _look in range(LOOKS):
+            if (seen := self._look(request.parent, request.pid)) != request.known:
+                return seen
+            await asyncio.sleep(LOOK_S)
+        return self._look(request.parent, request.pid)
+
+    def _look(self, parent: int, pid: int) -> Sighting:
+        locator, key = self._locator, (parent, pid)
+        if self._is_tied(parent, pid):
+            return Sighting(Clue.TIED)
+        if key not in self._watched:
+            self._watch(parent, pid)
+        if (status := self._ends.get(key)) is not None:
+            return Sighting(Clue.ENDED, status)
+        if locator.transit_of(pid) & (Transit.EXPECTED | Transit.COPY):
+            return Sighting(Clue.EXISTS)
+        if key in self._watched:
+            return self._look_at_living(parent, pid)
+        if (status := self._ghosts.held_ends.get(pid)) is not None:
+            return Sighting(Clue.ENDED, status)
+        return Sighting(Clue.NONE, moves=self._moved.count(pid))
+
+    def _look_at_living(self, parent: int, pid: int) -> Sighting:
+        is_held = self._locator.transit_of(parent) & Transit.RESTORING  # and so seems not stopped
+        if is_held or self._locator.is_ghost(pid) or self._kernel.is_ending(pid):
+            return Sighting(Clue.EXISTS)
+        return Sighting(Clue.RUNS, STOPPED if self._kernel.is_stopped(pid) else CONTINUED)
+
+    def _is_tied(self, parent: int, pid: int) -> bool:
+        above = self._ghosts.find(parent)
+        if above is None or self._kernel.parent_of(pid) != parent:
+            return self._held.reports_on(pid)
+        return pid not in above.now.dropped and not self._is_proxy(pid)
+
+    def _is_proxy(self, pid: int) -> bool:
+        """Return whether the process here may end although the child lives."""
+        others = (one for one in self._ghosts if one.pid == pid and one.kind is not Kind.GHOST)
+        return pid in self._locator.stand_ins or any(others)
+
+    def _watch(self, parent: int, pid: int) -> None:
+        """Begin to watch the child's body, or its process at home, if this node has either."""
+        bodies = self._locator.bodies.cells
+        body = next((b for b in bodies if b.now.pid == pid and b.now.phase is Phase.HERE), None)
+        is_at_home = origin_of(pid) == self._locator.node and self._kernel.exists(pid)
+        if body or (is_at_home and not self._is_proxy(pid)):
+            self._watched.add((parent, pid))
+            self._tasks.spawn(self._keep_end(parent, pid, body))
+
+    async def _keep_end(self, parent: int, pid: int, body: Cell[Body] | None) -> None:
+        try:
+            if (status := await self._wait_end(pid, body)) is not None:
+                self._ends[parent, pid] = status
+                await asyncio.sleep(KEPT_S)
+                del self._ends[parent, pid]
+        finally:
+            self._watched.remove((parent, pid))
+
+    async def _wait_end(self, pid: int, body: Cell[Body] | None) -> int | None:
+        """Return the child's wait status; None if its body has left."""
+        if body is None:
+            return await self._kernel.wait_status(pid, unknown=signal.SIGKILL)
+        await self._locator.bodies.wait_for(
+            lambda: body.now.has_left or (body.now.status is not None and not body.now.leaves)
+        )
+        return None if body.now.has_left else body.now.status
