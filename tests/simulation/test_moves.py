@@ -429,3 +429,21 @@ def test_a_parent_does_not_move_to_where_it_would_lose_its_child(loss):
         assert "as an orphan" in await story.move(PID, nodes[2])
 
     run(play)
+
+
+@pytest.mark.parametrize("point", ["departure-dumped", "departure-ready", "departure-done"])
+def test_a_home_that_reboots_during_a_move_finds_its_process(point):
+    async def play(story, nodes):
+        def reboot(_):
+            nodes[2].crash(reboots=True)
+            nodes[1].ssid.stall(5)
+
+        await move(story, PID, 2)
+        child = story.fork(PID)
+        await move(story, child, 1)
+        nodes[1].faults[point] = reboot
+        story.move(child, nodes[3])
+        await story.settle()
+        assert nodes[2].ssid.table.locator.find(child) == story.where(child) != 0
+
+    run(play)

@@ -85,7 +85,6 @@ class Bodies(Driver[Body]):
         stand_ins.on_change = self._on_job
         stand_ins.on_end = self.watch_below
         recovery.serve(
-            messages.ListBodies.answered_by(self._answer_list),
             messages.SignalBody.answered_by(self._answer_signal),
             messages.OrphanBody.answered_by(self._answer_orphan),
             messages.KillBody.answered_by(self._answer_kill),
@@ -347,18 +346,19 @@ class Bodies(Driver[Body]):
             self.apply(body, life.on_kill)
             await self.report_groups()
 
-    async def _answer_list(self, _: messages.ListBodies, call: Call) -> list[messages.HoldGhost]:
+    def give_home(self, node: int) -> list[messages.HoldGhost]:
+        """Return the bodies that need a held ghost on `node`, which is their home from now on."""
         ours = []
         for body in self.cells:
             if (
                 body.now.runs
-                and origin_of(body.now.pid) == call.node
+                and origin_of(body.now.pid) == node
                 and (body.now.held or not body.now.home)
             ):
                 with contextlib.suppress(ProcessLookupError):
                     uid = self._kernel.read_caller(body.now.pid).uids[0]
                     ours.append(messages.HoldGhost(body.now.id, body.now.pid, uid))
-                    self.apply(body, life.on_home, call.node)
+                    self.apply(body, life.on_home, node)
         return ours
 
     # -- descriptors -----------------------------------------------------------------------------

@@ -7,12 +7,14 @@ import asyncio
 import logging
 
 from ssi.common.errors import SsiError
+from ssi.node.base.pids import origin_of
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.process import messages
 from ssi.node.process.family import Family
 from ssi.node.process.lifecycle import ghost as life
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.orders import is_final
 from ssi.node.process.recovery import Recovery
 from ssi.node.process.waking import PROGRAM
@@ -22,6 +24,8 @@ logger = logging.getLogger(__name__)
 
 PREFIX = "ghost."
 """The prefix of a held ghost's key in the launcher."""
+MOVES_S = 20.0
+"""The other bodies get their ghosts after this time, even if a move is not over."""
 
 
 class Held:
@@ -37,6 +41,7 @@ class Held:
         launcher.on_change = self._on_change
         recovery.on_restart.append(self._on_restart)
         ics.serve(messages.HoldGhost.answered_by(self._answer))
+        recovery.serve(messages.ListBodies.answered_by(self._answer_list))
 
     async def hold_all(self, node: int) -> None:
         """Recreate the ghosts of bodies on `node` that this node started before its reboot."""
@@ -49,6 +54,18 @@ class Held:
         finally:
             self._ghosts.listing.discard(node)
             self._ghosts.changes.notify()
+
+    async def _answer_list(self, _: messages.ListBodies, call: Call) -> list[messages.HoldGhost]:
+        """Wait out the moves that are older than the home: their targets know of no home."""
+        locator = self._family.locator
+        if self._family.rpc.is_coming(call.node):
+            moves = Transit.EXPECTED | Transit.ARRIVING | Transit.LEAVING | Transit.FROZEN
+            for pid in locator.moving:
+                body = locator.bodies.find(pid)
+                # The move of a body that has its new ghost waits for this answer.
+                if origin_of(pid) == call.node and not (body and body.now.home):
+                    await locator.locate(pid, moves, timeout_s=MOVES_S)
+        return locator.bodies.give_home(call.node)
 
     async def _answer(self, request: messages.HoldGhost, call: Call) -> bool:
         return await self._hold(request, call.node)

@@ -137,6 +137,12 @@ class Locator:
         entered = (item for phases in self._entered.values() for item in phases.items())
         return {pid for pid, phase in entered if phase & Transit.RESTORING}
 
+    @property
+    def moving(self) -> set[int]:
+        """The processes that are arriving or leaving."""
+        entered = {pid for phases in self._entered.values() for pid in phases}
+        return entered | {body.pid for body in self.bodies if body.leaves}
+
     def only_holds_pid(self, pid: int) -> bool:
         """Return whether a process of this node only stands for a process elsewhere."""
         return pid in self.stand_ins or self.ghosts.find(pid) is not None

@@ -392,4 +392,11 @@ class Handover:
         """Tell a ghost which node will use its descriptors; return whether the ghost exists."""
         owner = self._bodies.get(key)
         left = await self._files.list_left(member.pid, owner) if owner else []
-        return await self._rpc.ask(node, BodyMoves(key, target, left))
+        asking = asyncio.ensure_future(self._rpc.ask(node, BodyMoves(key, target, left)))
+        if owner and owner is member.body:
+            # The request is not for the home's next boot, which waits for the end of this move.
+            has_died = self._bodies.wait_for(lambda: owner.now.home != node)
+            await wait_first([asyncio.wait([asking]), has_died])
+            if asking.cancel():
+                raise NodeLost(f"node{node} was lost")
+        return await asking
