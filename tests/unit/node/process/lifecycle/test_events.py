@@ -83,7 +83,9 @@ def test_a_ghost_ends_if_its_node_has_booted_again():
 def test_a_placeholder_of_a_dead_node_ends_only_after_its_parents_restore():
     table = Recorded(ghost.on_claim(ghost.Ghost("id", PID, 9, 0), PID - 1, 9))
     assert table.tell(ghost.on_connect, 1) == [Tell(Order.STARTED)]
-    assert table.tell(ghost.on_arrived) == [Tell(Order.STATE, value=SIGKILL)]
+    assert Do.SEEK in table.take(ghost.on_arrived)
+    (order,) = table.tell(ghost.on_sighting, 1, 1, messages.Sighting(messages.Clue.NONE))
+    assert order.value == SIGKILL
 
 
 def test_a_reaped_placeholder_is_reported_to_the_childs_node_and_to_its_home():
