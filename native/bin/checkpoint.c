@@ -89,7 +89,7 @@ static int sync_directory(void)
 	(void)strcpy(copy, path);
 	directory = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	if (directory < 0)
-		return 0;	/* the caller may have write permission without read permission */
+		return 0; /* the caller may have write permission without read permission */
 	return fsync(directory) ? errno : 0;
 }
 

@@ -22,9 +22,9 @@
 #include "../lib/local.h"
 
 enum {
-	UNAVAILABLE = 69,	/* EX_UNAVAILABLE */
+	UNAVAILABLE = 69, /* EX_UNAVAILABLE */
 	STDIN_CHUNK = 16 * 1024,
-	OUTPUT_CHUNK = 4096,	/* PIPE_BUF: poll promises room for so much */
+	OUTPUT_CHUNK = 4096, /* PIPE_BUF: poll promises room for so much */
 };
 
 /* A QUERY changes nothing, and is safe to repeat. RELAY passes on input and signals. */
@@ -55,10 +55,10 @@ struct session {
 	const char *name;
 	enum manner manner;
 	int socket;
-	int signals;	/* -1 if signals are not relayed */
-	int stdin_fd;	/* -1 once the input has ended */
+	int signals;  /* -1 if signals are not relayed */
+	int stdin_fd; /* -1 once the input has ended */
 	size_t credit;
-	bool written;	/* a query that has written something cannot begin anew */
+	bool written; /* a query that has written something cannot begin anew */
 };
 
 static struct local_frame frame;
@@ -95,8 +95,7 @@ static int explain(const char *name, int error)
 	case ETIMEDOUT:
 		return complain(name, "the node daemon does not answer");
 	case E2BIG:
-		dprintf(STDERR_FILENO, "%s: arguments and environment have over %d bytes\n", name,
-			LOCAL_MAX_REQUEST);
+		dprintf(STDERR_FILENO, "%s: arguments and environment have over %d bytes\n", name, LOCAL_MAX_REQUEST);
 		return 1;
 	default:
 		return complain(name, strerror(error));
@@ -254,8 +253,7 @@ static int run(struct session *session, const char *request, size_t size)
 		if (status >= 0)
 			return status;
 		if (session->manner != QUERY || session->written)
-			return complain(session->name,
-					"the node daemon has ended; the request may be done or not");
+			return complain(session->name, "the node daemon has ended; the request may be done or not");
 		if (!local_pause(deadline))
 			return explain(session->name, ETIMEDOUT);
 	}

@@ -42,15 +42,15 @@
 #define OWN_STATUS "/run/ssi/proc/self/status"
 
 enum {
-	UNAVAILABLE = 69,	/* EX_UNAVAILABLE */
-	NOT_EXECUTABLE = 126,	/* as a shell has it */
+	UNAVAILABLE = 69,     /* EX_UNAVAILABLE */
+	NOT_EXECUTABLE = 126, /* as a shell has it */
 	NOT_FOUND = 127,
-	OURS = 64,		/* the ghost's first own descriptor; lower numbers are the body's */
+	OURS = 64, /* the ghost's first own descriptor; lower numbers are the body's */
 	MAX_IOCTL = 4096,
 	MAX_UNTAKEN = 128,
 	STARTS_MS = 1000,
-	PLACED = 3,	/* the index of the program's argv[0] in PLACE's argv: see ../lib/levelled.c */
-	DEATH_NOTICE = 32,	/* tells that our parent has ended; the C library keeps programs from using it */
+	PLACED = 3,	   /* the index of the program's argv[0] in PLACE's argv: see ../lib/levelled.c */
+	DEATH_NOTICE = 32, /* tells that our parent has ended; the C library keeps programs from using it */
 };
 
 static struct local_frame frame;
@@ -60,7 +60,7 @@ static pid_t parent;
 static bool orphaned, started, has_moved, places;
 static struct ghost_hello hello;
 static char *request;
-static size_t request_size;	/* without the first report, which follows it */
+static size_t request_size; /* without the first report, which follows it */
 
 /* -- reports ---------------------------------------------------------------------------------- */
 

@@ -83,7 +83,9 @@ static int make_child(pid_t pid, const char *move)
 {
 	const uid_t user = getuid();
 	struct clone_args args = {
-		.exit_signal = SIGCHLD, .set_tid = (uint64_t)(uintptr_t)&pid, .set_tid_size = 1,
+		.exit_signal = SIGCHLD,
+		.set_tid = (uint64_t)(uintptr_t)&pid,
+		.set_tid_size = 1,
 	};
 	long made;
 	int failure;

@@ -68,9 +68,9 @@ static int come_home(int argc, char **argv)
 	/* A user's limits are not for CRIU, which sets them anew in the end. */
 	for (int which = 0; which < RLIM_NLIMITS; which++)
 		(void)setrlimit((__rlimit_resource_t)which, &(struct rlimit){
-			which == RLIMIT_NOFILE ? MAX_FILES : RLIM_INFINITY,
-			which == RLIMIT_NOFILE ? MAX_FILES : RLIM_INFINITY,
-		});
+								    which == RLIMIT_NOFILE ? MAX_FILES : RLIM_INFINITY,
+								    which == RLIMIT_NOFILE ? MAX_FILES : RLIM_INFINITY,
+							    });
 	(void)setpriority(PRIO_PROCESS, 0, MOVE_NICE);
 	execve(words[0], words, variables);
 	return FAILED;

@@ -92,8 +92,13 @@ int libnet_build_tcp(uint16_t source, uint16_t target, uint32_t sequence, uint32
 {
 	(void)sum, (void)urgent, (void)length, (void)payload, (void)size, (void)tag;
 	line->tcp = (struct tcphdr){
-		.th_sport = htons(source), .th_dport = htons(target), .th_seq = htonl(sequence),
-		.th_ack = htonl(acknowledged), .th_off = TCP_WORDS, .th_flags = flags, .th_win = htons(window),
+		.th_sport = htons(source),
+		.th_dport = htons(target),
+		.th_seq = htonl(sequence),
+		.th_ack = htonl(acknowledged),
+		.th_off = TCP_WORDS,
+		.th_flags = flags,
+		.th_win = htons(window),
 	};
 	return 1;
 }
@@ -104,8 +109,13 @@ int libnet_build_ipv4(uint16_t length, uint8_t tos, uint16_t id, uint16_t fragme
 {
 	(void)length, (void)tos, (void)id, (void)fragment, (void)ttl, (void)sum, (void)payload, (void)size, (void)tag;
 	line->ip.v4 = (struct iphdr){
-		.version = IPVERSION, .ihl = IP_WORDS, .ttl = FINS_TTL, .protocol = protocol,
-		.saddr = source, .daddr = target, .tot_len = htons(sizeof(line->ip.v4) + sizeof(line->tcp)),
+		.version = IPVERSION,
+		.ihl = IP_WORDS,
+		.ttl = FINS_TTL,
+		.protocol = protocol,
+		.saddr = source,
+		.daddr = target,
+		.tot_len = htons(sizeof(line->ip.v4) + sizeof(line->tcp)),
 	};
 	line->target.v4 = (struct sockaddr_in){ .sin_family = AF_INET, .sin_addr.s_addr = target };
 	sum_up(&line->tcp, &source, &target, sizeof(source));
@@ -118,8 +128,12 @@ int libnet_build_ipv6(uint8_t class, uint32_t flow, uint16_t length, uint8_t pro
 {
 	(void)class, (void)flow, (void)length, (void)hops, (void)payload, (void)size, (void)tag;
 	line->ip.v6 = (struct ip6_hdr){
-		.ip6_flow = htonl(6U << 28), .ip6_plen = htons(sizeof(line->tcp)), .ip6_nxt = protocol,
-		.ip6_hlim = FINS_TTL, .ip6_src = source, .ip6_dst = target,
+		.ip6_flow = htonl(6U << 28),
+		.ip6_plen = htons(sizeof(line->tcp)),
+		.ip6_nxt = protocol,
+		.ip6_hlim = FINS_TTL,
+		.ip6_src = source,
+		.ip6_dst = target,
 	};
 	line->target.v6 = (struct sockaddr_in6){ .sin6_family = AF_INET6, .sin6_addr = target };
 	sum_up(&line->tcp, &source, &target, sizeof(source));
@@ -133,7 +147,10 @@ int libnet_write(struct libnet_context *line)
 		{ &line->tcp, sizeof(line->tcp) },
 	};
 	const struct msghdr packet = {
-		.msg_name = &line->target, .msg_namelen = sizeof(line->target), .msg_iov = parts, .msg_iovlen = 2,
+		.msg_name = &line->target,
+		.msg_namelen = sizeof(line->target),
+		.msg_iov = parts,
+		.msg_iovlen = 2,
 	};
 
 	return (int)sendmsg(line->fd, &packet, 0);

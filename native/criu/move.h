@@ -31,31 +31,31 @@ enum { MOVE_NICE = -15 };
 enum { MOVE_ID = 32, MOVE_MAX = 4096 };
 
 enum move_question {
-	MOVE_DUMPED = 1,	/* the images are written, the process is held; the answer may take
-				 * long; number: the PID of the memory keeper, or 0 */
-	MOVE_FILE = 2,		/* number: a file entry; the answer has its descriptor */
-	MOVE_READY = 3,		/* the process is restored and held; the answer may take long */
-	MOVE_DONE = 4,		/* the verdict for DUMPED is carried out; number: 0 or a negative
-				 * errno */
-	MOVE_HOME = 5,		/* a ghost requests its next program; the answer has the images'
-				 * descriptor */
-	MOVE_HELD = 6,		/* from now on the process ends with CRIU; answered like DUMPED */
-	MOVE_CRIU = 7,		/* the caller goes on as the CRIU that restores the process */
-	MOVE_LOCK = 8,		/* process number waits for a lock of the restored process */
-	MOVE_BEGIN = 9,		/* nothing has been done to the process yet; the answer has the connection */
-	MOVE_BACK = 10,		/* the restore in a ghost's place has failed; the answer says how to
-				 * become the ghost again */
-	MOVE_KEPT = 11,		/* number: a descriptor of the ghost; the answer has a duplicate */
-	MOVE_FROZEN = 12,	/* process number stands still, and nothing is written yet */
+	MOVE_DUMPED = 1,  /* the images are written, the process is held; the answer may take
+			   * long; number: the PID of the memory keeper, or 0 */
+	MOVE_FILE = 2,	  /* number: a file entry; the answer has its descriptor */
+	MOVE_READY = 3,	  /* the process is restored and held; the answer may take long */
+	MOVE_DONE = 4,	  /* the verdict for DUMPED is carried out; number: 0 or a negative
+			   * errno */
+	MOVE_HOME = 5,	  /* a ghost requests its next program; the answer has the images'
+			   * descriptor */
+	MOVE_HELD = 6,	  /* from now on the process ends with CRIU; answered like DUMPED */
+	MOVE_CRIU = 7,	  /* the caller goes on as the CRIU that restores the process */
+	MOVE_LOCK = 8,	  /* process number waits for a lock of the restored process */
+	MOVE_BEGIN = 9,	  /* nothing has been done to the process yet; the answer has the connection */
+	MOVE_BACK = 10,	  /* the restore in a ghost's place has failed; the answer says how to
+			   * become the ghost again */
+	MOVE_KEPT = 11,	  /* number: a descriptor of the ghost; the answer has a duplicate */
+	MOVE_FROZEN = 12, /* process number stands still, and nothing is written yet */
 };
 
 enum move_verdict {
-	MOVE_CONTINUE = 1,		/* let the process run */
+	MOVE_CONTINUE = 1, /* let the process run */
 	MOVE_KILL = 2,
-	MOVE_GHOST = 3,		/* turn the process into a ghost */
-	MOVE_REFUSED = 4,	/* there is no such descriptor */
-	MOVE_HOLD = 5,		/* the process may no longer run without a verdict: say HELD */
-	MOVE_STAND_IN = 6,	/* be the launcher again that was in this place; the answer has its socket */
+	MOVE_GHOST = 3,	   /* turn the process into a ghost */
+	MOVE_REFUSED = 4,  /* there is no such descriptor */
+	MOVE_HOLD = 5,	   /* the process may no longer run without a verdict: say HELD */
+	MOVE_STAND_IN = 6, /* be the launcher again that was in this place; the answer has its socket */
 };
 
 struct move_request {
@@ -67,7 +67,7 @@ struct move_request {
 /* A program's arguments and variables follow this head, as words that end with a 0 each. */
 struct move_answer {
 	uint32_t verdict;
-	uint32_t words, variables;	/* how many there are, and how many of them are variables */
+	uint32_t words, variables; /* how many there are, and how many of them are variables */
 } __attribute__((packed));
 
 #endif

@@ -174,7 +174,7 @@ static void touch(size_t place, uint64_t at)
 		if (wanted_count < WANTED)
 			wanted[wanted_count++] = one->source + (at - one->at);
 		else
-			wake(descriptors[place], at);	/* the thread faults again */
+			wake(descriptors[place], at); /* the thread faults again */
 		return;
 	}
 	/* The page was never used, or was given back. If the page has arrived meanwhile, or the
@@ -385,8 +385,7 @@ static void take(void)
 		return;
 	}
 	for (size_t place = 0; place < SPACES; place++)
-		while (descriptors[place] &&
-		       fill_some(place, source, source + piece.head.pages * PAGE, piece.pages))
+		while (descriptors[place] && fill_some(place, source, source + piece.head.pages * PAGE, piece.pages))
 			continue;
 	come = 0;
 	memmove(asked, asked + 1, --asked_count * sizeof(*asked));
@@ -545,8 +544,8 @@ int main(int argc, char **argv)
 	if (argc != ARGUMENTS)
 		return 2;
 	connection = (int)strtol(argv[2], NULL, 10);
-	descriptors = mmap(NULL, SPACES * sizeof(*descriptors), PROT_READ | PROT_WRITE,
-			   MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+	descriptors =
+		mmap(NULL, SPACES * sizeof(*descriptors), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
 	if (descriptors == MAP_FAILED)
 		fail("no memory");
 	stay();

@@ -31,8 +31,14 @@
 
 /* From criu/include/criu-plugin.h, which is a stable interface. */
 enum { STAGE_DUMP = 0 };
-enum { HOOK_DUMP_UNIX_SOCKET = 0, HOOK_DUMP_EXT_FILE = 2, HOOK_RESTORE_EXT_FILE = 3, HOOK_RESUME_DEVICES_LATE = 9,
-       HOOK_CHECKPOINT_DEVICES = 11, HOOKS = 12 };
+enum {
+	HOOK_DUMP_UNIX_SOCKET = 0,
+	HOOK_DUMP_EXT_FILE = 2,
+	HOOK_RESTORE_EXT_FILE = 3,
+	HOOK_RESUME_DEVICES_LATE = 9,
+	HOOK_CHECKPOINT_DEVICES = 11,
+	HOOKS = 12
+};
 enum { PLUGIN_VERSION = 2 << 8 };
 
 struct plugin {
@@ -93,9 +99,8 @@ static int dump_socket(int fd, int id)
 	socklen_t own_size = sizeof(own), other_size = sizeof(other);
 
 	(void)id;
-	if (!getenv(MOVE_VARIABLE) || getsockname(fd, (struct sockaddr *)&own, &own_size) ||
-	    has_name(own_size) || getpeername(fd, (struct sockaddr *)&other, &other_size) ||
-	    has_name(other_size))
+	if (!getenv(MOVE_VARIABLE) || getsockname(fd, (struct sockaddr *)&own, &own_size) || has_name(own_size) ||
+	    getpeername(fd, (struct sockaddr *)&other, &other_size) || has_name(other_size))
 		return -ENOTSUP;
 	return 0;
 }
@@ -192,7 +197,7 @@ static int arrive(int pid)
 	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL);
 	if (ask(MOVE_READY, pid) != MOVE_CONTINUE)
 		(void)syscall(SYS_kill, pid, SIGKILL); /* preload.c's kill() would wait for a
-						        * ghost */
+							* ghost */
 	return 0;
 }
 

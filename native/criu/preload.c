@@ -109,10 +109,10 @@ long our_syscall(long number, long a, long b, long c, long d, long e, long f) __
 void (*gnutls_free)(void *);
 
 /* Points `next` at the function of this name in the next library. */
-#define FIND_NEXT(name) \
+#define FIND_NEXT(name)                  \
 	static __typeof__(&(name)) next; \
-	if (!next) \
-		next = (__typeof__(next))dlsym(RTLD_NEXT, #name)
+	if (!next)                       \
+	next = (__typeof__(next))dlsym(RTLD_NEXT, #name)
 
 /* -- files ------------------------------------------------------------------------------------ */
 
@@ -124,8 +124,7 @@ static const char *choose_path(const char *path, char *room)
 		return KNOWN_HERE;
 	if (length >= end && !strcmp(path + length - end, CHILDREN))
 		return "/dev/null";
-	if (strncmp(path, "/proc", 5) || (path[5] && path[5] != '/') ||
-	    length + sizeof(REAL_PROC) > LONGEST)
+	if (strncmp(path, "/proc", 5) || (path[5] && path[5] != '/') || length + sizeof(REAL_PROC) > LONGEST)
 		return path;
 	(void)snprintf(room, LONGEST, REAL_PROC "%s", path + 5);
 	return room;
@@ -284,8 +283,7 @@ static pid_t next_setsid(void)
 
 /* -- the task's children ---------------------------------------------------------------------- */
 
-static void __attribute__((noreturn)) be_placeholder(pid_t group, pid_t session, uid_t user,
-							     gid_t users, int node)
+static void __attribute__((noreturn)) be_placeholder(pid_t group, pid_t session, uid_t user, gid_t users, int node)
 {
 	char name[] = "onnode", word[] = "its-command", number[DECIMALS];
 	char *words[] = { name, number, word, NULL }, *none[] = { NULL };
@@ -297,9 +295,9 @@ static void __attribute__((noreturn)) be_placeholder(pid_t group, pid_t session,
 	else
 		(void)setpgid(0, group);
 	if (close_range(0, UINT_MAX, 0) || open64("/dev/null", O_RDWR) != STDIN_FILENO ||
-	    dup(STDIN_FILENO) != STDOUT_FILENO || dup(STDIN_FILENO) != STDERR_FILENO ||
-	    chdir("/") || setgroups(0, NULL) || setresgid(users, users, users) ||
-	    setresuid(user, user, user) || setpriority(PRIO_PROCESS, 0, 0))
+	    dup(STDIN_FILENO) != STDOUT_FILENO || dup(STDIN_FILENO) != STDERR_FILENO || chdir("/") ||
+	    setgroups(0, NULL) || setresgid(users, users, users) || setresuid(user, user, user) ||
+	    setpriority(PRIO_PROCESS, 0, 0))
 		_exit(EXIT_FAILURE);
 	(void)execve(GHOST_PROGRAM, words, none);
 	_exit(EXIT_FAILURE);
@@ -314,7 +312,9 @@ static bool make_placeholders(void)
 
 	while (list && fscanf(list, "%d %d %d %u %u %d", &pid, &group, &session, &user, &users, &node) == 6) {
 		struct clone_args args = {
-			.exit_signal = SIGCHLD, .set_tid = (uint64_t)(uintptr_t)&pid, .set_tid_size = 1,
+			.exit_signal = SIGCHLD,
+			.set_tid = (uint64_t)(uintptr_t)&pid,
+			.set_tid_size = 1,
 		};
 		const long child = syscall(SYS_clone3, &args, sizeof(args), 0, 0, 0, 0);
 
@@ -344,7 +344,7 @@ static bool notify_daemon(uint32_t question, int32_t number)
 	static struct answer answer;
 
 	return ask_once(getenv(MOVE_VARIABLE), question, number, &answer) &&
-		answer.packet.head.verdict == MOVE_CONTINUE;
+	       answer.packet.head.verdict == MOVE_CONTINUE;
 }
 
 /* CRIU makes timers, from number 0 on, until a timer has the wanted number. The kernel counts the
@@ -478,8 +478,8 @@ static bool take_user(const char *words)
 		(void)setrlimit((__rlimit_resource_t)which, &limit);
 	}
 	return !setpriority(PRIO_PROCESS, 0, (int)numbers[2] + PRIO_MIN) && !setgroups(count, groups) &&
-		!setresgid((gid_t)numbers[1], (gid_t)numbers[1], (gid_t)numbers[1]) &&
-		!setresuid((uid_t)numbers[0], (uid_t)numbers[0], (uid_t)numbers[0]);
+	       !setresgid((gid_t)numbers[1], (gid_t)numbers[1], (gid_t)numbers[1]) &&
+	       !setresuid((uid_t)numbers[0], (uid_t)numbers[0], (uid_t)numbers[0]);
 }
 
 /* Takes back the ghost's descriptors, of which ssid has duplicates. */
@@ -528,8 +528,8 @@ static void be_stand_in(void)
 	char program[] = LAUNCHER, word[] = "again";
 	char *words[] = { program, word, NULL }, *none[] = { NULL };
 
-	if (!ask_once(getenv(MOVE_VARIABLE), MOVE_BACK, 0, &answer) ||
-	    answer.packet.head.verdict != MOVE_STAND_IN || dup2(answer.fd, HIGH) < 0)
+	if (!ask_once(getenv(MOVE_VARIABLE), MOVE_BACK, 0, &answer) || answer.packet.head.verdict != MOVE_STAND_IN ||
+	    dup2(answer.fd, HIGH) < 0)
 		return;
 	(void)close_range(0, HIGH - 1, 0);
 	(void)close_range(HIGH + 1, UINT_MAX, 0);
@@ -631,7 +631,7 @@ pid_t setsid(void)
 
 struct lock {
 	int fd, operation;
-	struct flock range;	/* unused for flock(2) */
+	struct flock range; /* unused for flock(2) */
 	bool ranged;
 };
 
@@ -656,8 +656,7 @@ static void __attribute__((noreturn)) take(struct lock *lock)
  * taker is an orphan, of which the task hears nothing. */
 static int take_later(struct lock *lock)
 {
-	pid_t *taker = mmap(NULL, sizeof(*taker), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS,
-			    -1, 0);
+	pid_t *taker = mmap(NULL, sizeof(*taker), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
 	pid_t between;
 	int status = -1;
 	bool told;
@@ -896,7 +895,8 @@ int clock_gettime(clockid_t clock, struct timespec *now)
 	if (!is_restored || !clocks_set || (clock != CLOCK_MONOTONIC && clock != CLOCK_BOOTTIME) ||
 	    next(CLOCK_REALTIME, &real))
 		return 0;
-	time = (int64_t)now->tv_sec * SECOND + now->tv_nsec - ((int64_t)real.tv_sec * SECOND + real.tv_nsec - clocks_set);
+	time = (int64_t)now->tv_sec * SECOND + now->tv_nsec -
+	       ((int64_t)real.tv_sec * SECOND + real.tv_nsec - clocks_set);
 	now->tv_sec = time / SECOND;
 	now->tv_nsec = time % SECOND;
 	return 0;
@@ -909,7 +909,7 @@ static bool is_stopped(pid_t pid)
 	siginfo_t info;
 
 	return !ptrace(PTRACE_GETSIGINFO, pid, NULL, &info) && info.si_code >> 8 == PTRACE_EVENT_STOP &&
-		info.si_signo != SIGTRAP;
+	       info.si_signo != SIGTRAP;
 }
 
 /* CRIU continues a thread that a signal has stopped, and waits until its own PTRACE_INTERRUPT stops

@@ -46,8 +46,8 @@ enum {
 	MAX_FDS = 64,
 	BACKLOG = 8,
 	MAX_STARTING = 256,
-	MAX_STRINGS = 7 << 20,	/* Linux takes 6 MiB at most, whatever the stack's limit is */
-	FILTERED_ERROR = 127,	/* what a shell's status says of a program that cannot be run */
+	MAX_STRINGS = 7 << 20, /* Linux takes 6 MiB at most, whatever the stack's limit is */
+	FILTERED_ERROR = 127,  /* what a shell's status says of a program that cannot be run */
 };
 
 /* The reason why a child cannot execute the program. */
@@ -59,7 +59,7 @@ struct failure {
 struct job {
 	char key[LAUNCHER_KEY];
 	pid_t pid;
-	int failures;	/* until the child's exec: a pipe that the exec closes; then -1 */
+	int failures; /* until the child's exec: a pipe that the exec closes; then -1 */
 	bool ended, changed;
 	int status;
 	struct rusage usage;
@@ -100,7 +100,7 @@ static struct job *jobs;
 static struct kept *kept;
 static struct rlimit own_limits[RLIM_NLIMITS];
 static int server, signals, daemon_fd = -1;
-static bool has_strangers;	/* children of which the daemon has not told yet */
+static bool has_strangers; /* children of which the daemon has not told yet */
 
 static void serve_forever(void) __attribute__((noreturn));
 
@@ -262,7 +262,7 @@ static int give_up_protection(void)
 	bool written;
 
 	if (fd < 0)
-		return errno == ENOENT ? 0 : -1;	/* this is no node */
+		return errno == ENOENT ? 0 : -1; /* this is no node */
 	written = write(fd, "0", 1) == 1;
 	close(fd);
 	return written ? 0 : -1;
@@ -276,7 +276,8 @@ static int become(const struct spec *spec)
 		return -1;
 	for (uint32_t i = 0; i < start->limits; i++) {
 		const struct rlimit limit = {
-			.rlim_cur = spec->limits[2 * i], .rlim_max = spec->limits[2 * i + 1],
+			.rlim_cur = spec->limits[2 * i],
+			.rlim_max = spec->limits[2 * i + 1],
 		};
 
 		if (memcmp(&limit, &own_limits[i], sizeof(limit)) && setrlimit((__rlimit_resource_t)i, &limit))
@@ -323,13 +324,11 @@ static void __attribute__((noreturn)) stand_in(const struct request *request, in
 }
 
 /* In the child: returns only if the start fails. */
-static void run(const struct request *request, const struct spec *spec, int *failures,
-		bool *at_directory)
+static void run(const struct request *request, const struct spec *spec, int *failures, bool *at_directory)
 {
 	const struct launcher_start *start = spec->start;
 
-	if (take_place(start) ||
-	    (start->flags & LAUNCHER_VISITORS && make_visitors_space(spec->directory[0])))
+	if (take_place(start) || (start->flags & LAUNCHER_VISITORS && make_visitors_space(spec->directory[0])))
 		return;
 	if (!start->argc)
 		stand_in(request, *failures);
@@ -509,7 +508,7 @@ static void reap(void)
 	pid_t pid;
 
 	while (!has_strangers && (pid = wait4(-1, &status, WNOHANG | WUNTRACED | WCONTINUED, &usage)) > 0) {
-		check_starts();	/* report a child's start or failure before its end */
+		check_starts(); /* report a child's start or failure before its end */
 		for (struct job *job = jobs; job; job = job->next) {
 			if (job->ended || job->pid != pid)
 				continue;
@@ -583,8 +582,10 @@ static bool receive(struct request *request)
 	} control;
 	struct iovec part = { .iov_base = &request->packet, .iov_len = sizeof(request->packet) };
 	struct msghdr message = {
-		.msg_iov = &part, .msg_iovlen = 1,
-		.msg_control = control.bytes, .msg_controllen = sizeof(control.bytes),
+		.msg_iov = &part,
+		.msg_iovlen = 1,
+		.msg_control = control.bytes,
+		.msg_controllen = sizeof(control.bytes),
 	};
 	struct cmsghdr *head;
 	ssize_t size;
@@ -803,8 +804,7 @@ int main(int argc, char **argv)
 	if (mlockall(MCL_CURRENT))
 		return fail("mlockall");
 	range = read_ipc_range();
-	if (setns(space, CLONE_NEWNS) || chdir("/") ||
-	    mount(NULL, "/", NULL, MS_REC | MS_SHARED, NULL))
+	if (setns(space, CLONE_NEWNS) || chdir("/") || mount(NULL, "/", NULL, MS_REC | MS_SHARED, NULL))
 		return fail(argv[2]);
 	close(space);
 	if (settle())

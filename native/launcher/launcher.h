@@ -12,34 +12,34 @@
 enum { LAUNCHER_KEY = 64, LAUNCHER_MAX_PACKET = 4096 };
 
 enum launcher_request {
-	LAUNCHER_START = 1,	/* with the descriptors of the new process */
+	LAUNCHER_START = 1, /* with the descriptors of the new process */
 	LAUNCHER_FORGET = 2,
-	LAUNCHER_KEEP = 3,	/* with a descriptor: hand it to each daemon to come, under this key; without: close it */
-	LAUNCHER_END = 4,	/* a stand-in ends */
-	LAUNCHER_ADOPT = 5,	/* a reinstated stand-in has this child; PID 0 ends the list */
+	LAUNCHER_KEEP = 3,  /* with a descriptor: hand it to each daemon to come, under this key; without: close it */
+	LAUNCHER_END = 4,   /* a stand-in ends */
+	LAUNCHER_ADOPT = 5, /* a reinstated stand-in has this child; PID 0 ends the list */
 };
 
 enum launcher_reply {
-	LAUNCHER_STARTED = 1,	/* pid, or a negative errno; status 1: entering the directory failed */
-	LAUNCHER_ENDED = 2,	/* pid and wait status */
-	LAUNCHER_KEPT = 3,	/* with the descriptor */
-	LAUNCHER_LISTED = 4,	/* the launcher has reported all jobs and descriptors */
-	LAUNCHER_CHANGED = 5,	/* pid and wait status: the child has stopped or continued */
-	LAUNCHER_STARTING = 6,	/* to a new ssid: the child is before its exec, and its answer will follow */
+	LAUNCHER_STARTED = 1,  /* pid, or a negative errno; status 1: entering the directory failed */
+	LAUNCHER_ENDED = 2,    /* pid and wait status */
+	LAUNCHER_KEPT = 3,     /* with the descriptor */
+	LAUNCHER_LISTED = 4,   /* the launcher has reported all jobs and descriptors */
+	LAUNCHER_CHANGED = 5,  /* pid and wait status: the child has stopped or continued */
+	LAUNCHER_STARTING = 6, /* to a new ssid: the child is before its exec, and its answer will follow */
 };
 
 struct launcher_request_head {
 	uint32_t kind;
-	char key[LAUNCHER_KEY];	/* ends with a NUL */
+	char key[LAUNCHER_KEY]; /* ends with a NUL */
 };
 
 enum launcher_flags {
-	LAUNCHER_SESSION = 1,		/* the new process leads its own session */
+	LAUNCHER_SESSION = 1, /* the new process leads its own session */
 	LAUNCHER_NO_NEW_PRIVILEGES = 2,
-	LAUNCHER_IN_PLACE = 8,	/* the stand-in itself execs: no reply, and no further requests */
-	LAUNCHER_NAMED = 16,	/* the first word is the program's path, the others are its argv */
-	LAUNCHER_VISITORS = 4,	/* a stand-in below which the directory is /dev */
-	LAUNCHER_SUBSTITUTE = 32,	/* a stand-in for the number in `group`, which is taken */
+	LAUNCHER_IN_PLACE = 8,	  /* the stand-in itself execs: no reply, and no further requests */
+	LAUNCHER_NAMED = 16,	  /* the first word is the program's path, the others are its argv */
+	LAUNCHER_VISITORS = 4,	  /* a stand-in below which the directory is /dev */
+	LAUNCHER_SUBSTITUTE = 32, /* a stand-in for the number in `group`, which is taken */
 };
 
 struct launcher_adopt {
@@ -56,12 +56,12 @@ struct launcher_adopt {
  */
 struct launcher_start {
 	struct launcher_request_head head;
-	int32_t pid;		/* the wanted PID; 0: any */
-	uint64_t blocked, ignored;	/* signals */
+	int32_t pid;		   /* the wanted PID; 0: any */
+	uint64_t blocked, ignored; /* signals */
 	uint32_t uid, euid, gid, egid, umask;
 	int32_t nice;
 	uint32_t flags;
-	int32_t group;		/* the group to join; 0: a new group; -1: the launcher's */
+	int32_t group; /* the group to join; 0: a new group; -1: the launcher's */
 	uint32_t death_signal;
 	uint32_t limits, groups, fds, argc, envc;
 };
@@ -70,7 +70,7 @@ struct launcher_reply_packet {
 	uint32_t kind;
 	char key[LAUNCHER_KEY];
 	int32_t pid, status;
-	struct rusage usage;	/* of an ended child, and of the children that it has reaped */
+	struct rusage usage; /* of an ended child, and of the children that it has reaped */
 } __attribute__((packed));
 
 #endif

@@ -43,16 +43,16 @@
 #endif
 
 enum {
-	BITS = 32768,	/* of the file: one for each remainder of an inode's number; then the queue's length */
-	OURS = 3,	/* words before the program's argv: "place", the inode, the path */
+	BITS = 32768, /* of the file: one for each remainder of an inode's number; then the queue's length */
+	OURS = 3,     /* words before the program's argv: "place", the inode, the path */
 	MOST_WORDS = 4096,
-	NUMBER = 24,	/* characters */
+	NUMBER = 24, /* characters */
 	LOADAVG_SIZE = 128,
 };
 
 typedef int execute_function(const char *, char *const *, char *const *);
-typedef int spawn_function(pid_t *, const char *, const posix_spawn_file_actions_t *,
-			   const posix_spawnattr_t *, char *const *, char *const *);
+typedef int spawn_function(pid_t *, const char *, const posix_spawn_file_actions_t *, const posix_spawnattr_t *,
+			   char *const *, char *const *);
 
 /* What posix_spawn() takes besides the arguments of execve(). */
 struct child {
@@ -79,7 +79,7 @@ static void tell_of_fork(void)
  * pthread_atfork() is a symbol of musl, and a wrapper of __register_atfork() in glibc. */
 #pragma weak dlsym
 #pragma weak pthread_atfork
-void *_dl_sym(void *handle, const char *name, void *caller) __attribute__((weak)); // NOLINT
+void *_dl_sym(void *handle, const char *name, void *caller) __attribute__((weak));		     // NOLINT
 int __register_atfork(void (*)(void), void (*)(void), void (*)(void), void *) __attribute__((weak)); // NOLINT
 
 static uintptr_t find_next(const char *name)
@@ -106,7 +106,7 @@ static void __attribute__((constructor)) find_functions(void)
 
 /* AddressSanitizer refuses to start behind a preloaded library, which might replace malloc(). */
 const char *__asan_default_options(void); // NOLINT
-const char *__asan_default_options(void) // NOLINT
+const char *__asan_default_options(void)  // NOLINT
 {
 	return "verify_asan_link_order=0";
 }
@@ -203,7 +203,8 @@ static bool find_program(const char *name, char *path)
 		return snprintf(path, PATH_MAX, "%s", name) < PATH_MAX;
 	for (; directory; directory = *end ? end + 1 : NULL) {
 		end = strchrnul(directory, ':');
-		if (end > directory && snprintf(path, PATH_MAX, "%.*s/%s", (int)(end - directory), directory, name) < PATH_MAX &&
+		if (end > directory &&
+		    snprintf(path, PATH_MAX, "%.*s/%s", (int)(end - directory), directory, name) < PATH_MAX &&
 		    !access(path, X_OK))
 			return true;
 	}

@@ -35,16 +35,14 @@ static char *const NO_ENVIRONMENT[] = { NULL };
 static const char GOTO[] = "/proc/self/goto";
 
 static const char *const STATES[] = {
-	[CLUSTERNODE_NEVERUP] = "NEVERUP", [CLUSTERNODE_COMINGUP] = "COMINGUP",
-	[CLUSTERNODE_UP] = "UP", [CLUSTERNODE_SHUTDOWN] = "SHUTDOWN",
-	[CLUSTERNODE_GOINGDOWN] = "GOINGDOWN", [CLUSTERNODE_KCLEANUP] = "KCLEANUP",
+	[CLUSTERNODE_NEVERUP] = "NEVERUP",   [CLUSTERNODE_COMINGUP] = "COMINGUP",   [CLUSTERNODE_UP] = "UP",
+	[CLUSTERNODE_SHUTDOWN] = "SHUTDOWN", [CLUSTERNODE_GOINGDOWN] = "GOINGDOWN", [CLUSTERNODE_KCLEANUP] = "KCLEANUP",
 	[CLUSTERNODE_UCLEANUP] = "UCLEANUP", [CLUSTERNODE_DOWN] = "DOWN",
 };
 
 static const char *const WHICH[] = {
-	[CLUSTER_TRANSITION_THIS] = "this", [CLUSTER_TRANSITION_NEXT] = "next",
-	[CLUSTER_TRANSITION_PREV] = "prev", [CLUSTER_TRANSITION_FIRST] = "first",
-	[CLUSTER_TRANSITION_LAST] = "last",
+	[CLUSTER_TRANSITION_THIS] = "this",   [CLUSTER_TRANSITION_NEXT] = "next", [CLUSTER_TRANSITION_PREV] = "prev",
+	[CLUSTER_TRANSITION_FIRST] = "first", [CLUSTER_TRANSITION_LAST] = "last",
 };
 
 /* Frees a variable's memory at the end of its block. */
@@ -230,8 +228,7 @@ static int ask_node(clusternode_t node, clusternode_info_t *info)
 }
 
 /* 1 if there is such a transition, 0 if not. */
-static int ask_transition(char *const *words, transid_t *transid, int size,
-			  cluster_transinfo_t *info)
+static int ask_transition(char *const *words, transid_t *transid, int size, cluster_transinfo_t *info)
 {
 	FREED char *text = ask(QUERY, words);
 	cluster_transinfo_t found;
@@ -283,9 +280,7 @@ int cluster_transition(transid_t *transid, int size, cluster_transinfo_t *info)
 int cluster_detailedtransition(int which, transid_t *transid, int size, cluster_transinfo_t *info)
 {
 	char number[NUMBER_BYTES], word[8];
-	char *words[] = {
-		(char[]){ "api-detailedtransition" }, word, format_number(*transid, number), NULL
-	};
+	char *words[] = { (char[]){ "api-detailedtransition" }, word, format_number(*transid, number), NULL };
 
 	if (which < CLUSTER_TRANSITION_THIS || which > CLUSTER_TRANSITION_LAST) {
 		errno = EINVAL;
@@ -380,9 +375,7 @@ int clusternode_get_ip(clusternode_t node, struct sockaddr *address, int *length
 int cluster_events_open(transid_t since)
 {
 	char number[NUMBER_BYTES];
-	char *words[] = {
-		(char[]){ "api-events" }, format_number(since, number), (char[]){ "simple" }, NULL
-	};
+	char *words[] = { (char[]){ "api-events" }, format_number(since, number), (char[]){ "simple" }, NULL };
 	FREED struct local_frame *frame = malloc(sizeof(*frame));
 	const int fd = open_request(words, frame, local_deadline());
 

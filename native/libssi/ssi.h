@@ -39,8 +39,8 @@ typedef enum {
 /* A node went from one state to another. */
 typedef struct {
 	transid_t transid;
-	int64_t time_us;		/* since 1970 */
-	uint64_t view;			/* the view that the transition belongs to */
+	int64_t time_us; /* since 1970 */
+	uint64_t view;	 /* the view that the transition belongs to */
 	clusternode_t node;
 	clusternode_state_t from, to;
 	char cause[64];
@@ -49,9 +49,9 @@ typedef struct {
 typedef struct {
 	clusternode_t node;
 	clusternode_state_t state;
-	int member;			/* 1 if the node is in the current view */
+	int member; /* 1 if the node is in the current view */
 	char address[48];
-	cluster_transinfo_t last;	/* its last transition; transid 0 if none is remembered */
+	cluster_transinfo_t last; /* its last transition; transid 0 if none is remembered */
 } clusternode_info_t;
 
 /* For cluster_detailedtransition: the wanted transition, relative to *transid. */

@@ -30,14 +30,14 @@ bool become(const struct given *given)
 {
 	const struct frame_caller *caller = &given->caller;
 
-	return !caller->uid || (!setgroups(caller->groups, given->groups) &&
-				!setresgid((gid_t)-1, caller->gid, (gid_t)-1) &&
-				!setresuid((uid_t)-1, caller->uid, (uid_t)-1));
+	return !caller->uid ||
+	       (!setgroups(caller->groups, given->groups) && !setresgid((gid_t)-1, caller->gid, (gid_t)-1) &&
+		!setresuid((uid_t)-1, caller->uid, (uid_t)-1));
 }
 
 void become_root(const struct given *given)
 {
-	if (given->caller.uid && (setresuid((uid_t)-1, 0, (uid_t)-1) || setresgid((gid_t)-1, 0, (gid_t)-1) ||
-			    setgroups(0, NULL)))
+	if (given->caller.uid &&
+	    (setresuid((uid_t)-1, 0, (uid_t)-1) || setresgid((gid_t)-1, 0, (gid_t)-1) || setgroups(0, NULL)))
 		abort();
 }

@@ -16,20 +16,15 @@
 enum { AGAIN_MS = 20 };
 
 const struct kind *const kinds[KINDS] = {
-	[KIND_FILE] = &file_kind,
-	[KIND_FIFO] = &fifo_kind,
-	[KIND_DEVICE] = &device_kind,
-	[KIND_QUEUE] = &queue_kind,
-	[KIND_IPC] = &ipc_kind,
-	[KIND_RELAY] = &relay_kind,
-	[KIND_SOCKET] = &socket_kind,
+	[KIND_FILE] = &file_kind, [KIND_FIFO] = &fifo_kind,   [KIND_DEVICE] = &device_kind, [KIND_QUEUE] = &queue_kind,
+	[KIND_IPC] = &ipc_kind,	  [KIND_RELAY] = &relay_kind, [KIND_SOCKET] = &socket_kind,
 };
 
 struct call *calls;
 struct end *ends;
 int given_fd = -1;
 
-static uint64_t *last_end;	/* shared with holders, and kept for the next porter */
+static uint64_t *last_end; /* shared with holders, and kept for the next porter */
 
 /* Takes over from an earlier porter: ends and snapshots get higher numbers than that porter's. */
 void begin_calls(void)
@@ -57,7 +52,10 @@ uint64_t make_number(int bits)
 void report_end(enum frame_type type, const struct end *end, int fd)
 {
 	const struct frame head = {
-		.length = (uint32_t)end->told, .type = (uint8_t)type, .kind = end->kind, .owner = end->owner,
+		.length = (uint32_t)end->told,
+		.type = (uint8_t)type,
+		.kind = end->kind,
+		.owner = end->owner,
 		.end = end->number,
 	};
 
@@ -168,9 +166,16 @@ static void send_answer(const struct call *call, const void *data, size_t kept)
 {
 	static unsigned char room[FRAME_MOST_DATA];
 	const struct frame head = {
-		.length = (uint32_t)(call->length + kept), .type = FRAME_ANSWER, .kind = call->head.kind,
-		.operation = call->head.operation, .owner = call->head.owner, .value = call->value,
-		.id = call->head.id, .end = call->head.end, .result = call->result, .kept = (uint32_t)kept,
+		.length = (uint32_t)(call->length + kept),
+		.type = FRAME_ANSWER,
+		.kind = call->head.kind,
+		.operation = call->head.operation,
+		.owner = call->head.owner,
+		.value = call->value,
+		.id = call->head.id,
+		.end = call->head.end,
+		.result = call->result,
+		.kept = (uint32_t)kept,
 	};
 
 	if (kept) {
@@ -190,8 +195,7 @@ bool is_remembered(const struct call *call)
 {
 	if (is_holder || is_repeatable(call->head.operation) || call->head.flags & FLAG_FORGOTTEN)
 		return false;
-	return call->head.operation != OPERATION_OPEN ||
-		(call->result >= 0 && !kinds[call->head.kind]->has_no_owners);
+	return call->head.operation != OPERATION_OPEN || (call->result >= 0 && !kinds[call->head.kind]->has_no_owners);
 }
 
 void keep_data(struct call *call, const void *data)
@@ -236,7 +240,10 @@ void answer(struct call *call, int64_t result, const void *data, size_t length)
 void answer_part(const struct call *call)
 {
 	const struct frame head = {
-		.type = FRAME_PART, .kind = call->head.kind, .owner = call->head.owner, .id = call->head.id,
+		.type = FRAME_PART,
+		.kind = call->head.kind,
+		.owner = call->head.owner,
+		.id = call->head.id,
 		.result = (int64_t)call->written,
 	};
 
@@ -290,14 +297,18 @@ static void attempt(struct call *call)
 	else if (call->end || kind->has_no_owners ||
 		 (!call->head.end && (operation == OPERATION_OPEN || kind->describe)))
 		kind->attempt(call);
-	else	/* an earlier porter had the end */
+	else /* an earlier porter had the end */
 		answer(call, operation == OPERATION_CLOSE ? 0 : -EIO, NULL, 0);
 }
 
 static void begin_call(const struct frame *head, const void *data, bool by_daemon, int fd)
 {
 	struct call *call = add_call((struct call){
-		.head = *head, .by_daemon = by_daemon, .data = data, .length = head->length, .fd = -1,
+		.head = *head,
+		.by_daemon = by_daemon,
+		.data = data,
+		.length = head->length,
+		.fd = -1,
 	});
 
 	given_fd = fd;
@@ -313,8 +324,8 @@ static void begin_call(const struct frame *head, const void *data, bool by_daemo
 void attempt_all(uint8_t kind, uint64_t first, uint64_t last)
 {
 	for (struct call *call = calls; call; call = call->next)
-		if (call->state == CALL_WAITS && !call->end && call->head.kind == kind &&
-		    call->head.end >= first && call->head.end <= last)
+		if (call->state == CALL_WAITS && !call->end && call->head.kind == kind && call->head.end >= first &&
+		    call->head.end <= last)
 			attempt(call);
 }
 

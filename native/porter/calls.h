@@ -10,7 +10,7 @@
 /* -- calls.c ------------------------------------------------------------------------------------- */
 
 extern const struct kind *const kinds[KINDS];
-extern struct call *calls;	/* oldest first, the order in which the porter serves them */
+extern struct call *calls; /* oldest first, the order in which the porter serves them */
 extern struct end *ends;
 
 struct call *find_call(const struct frame *head);

@@ -9,10 +9,10 @@
 #include <signal.h>
 
 enum {
-	PIECE = 64 * 1024,		/* bytes of a stream that go at once */
-	MOST_MESSAGE = 448 * 1024,	/* the capacity of a socket's buffer */
-	MOST_PASSES = 8,		/* for one link, before others have their turn */
-	OWNERS_NODE = 0xff,		/* the bits of an owner that are the node's number */
+	PIECE = 64 * 1024,	   /* bytes of a stream that go at once */
+	MOST_MESSAGE = 448 * 1024, /* the capacity of a socket's buffer */
+	MOST_PASSES = 8,	   /* for one link, before others have their turn */
+	OWNERS_NODE = 0xff,	   /* the bits of an owner that are the node's number */
 };
 
 enum step { CONTINUES, WAITS, ENDS };
@@ -90,7 +90,7 @@ static bool send_files(struct link *link, const int *fds, size_t count)
 
 		frame.length = (uint32_t)describe_file(fds[i], first + i, &told);
 		is_told = frame.length && append(&link->out, &frame, sizeof(frame)) &&
-			append(&link->out, &told, frame.length);
+			  append(&link->out, &told, frame.length);
 	}
 	is_told = is_told && append(&link->out, begin_of(&message), length_of(&message));
 	if (!is_told)
@@ -141,7 +141,10 @@ static bool fill_out(struct link *link)
 	struct unix_frame frame = { .kind = UNIX_DATA };
 	struct iovec part = { .iov_len = most_of(link) };
 	struct msghdr message = {
-		.msg_iov = &part, .msg_iovlen = 1, .msg_control = &control, .msg_controllen = sizeof(control),
+		.msg_iov = &part,
+		.msg_iovlen = 1,
+		.msg_control = &control,
+		.msg_controllen = sizeof(control),
 	};
 	unsigned char *place;
 	ssize_t got;
@@ -440,8 +443,7 @@ void run_link(struct link *link)
 
 	for (int pass = 0; continues && pass < MOST_PASSES && link->state == CARRIED; pass++) {
 		continues = fill_in(link);
-		if (!deliver(link) ||
-		    (link->state == CARRIED && link->line_ended && !link->in_waits && !link->opens)) {
+		if (!deliver(link) || (link->state == CARRIED && link->line_ended && !link->in_waits && !link->opens)) {
 			close_end(link->end);
 			return;
 		}

@@ -14,22 +14,22 @@
 #include <signal.h>
 #include <sys/syscall.h>
 
-#define RESENT ((uint64_t)1 << 63)	/* set in the number of a request that the kernel repeats */
-#define WHOSE 0x80085301		/* ssid's own ioctl: returns a descriptor's handle */
+#define RESENT ((uint64_t)1 << 63) /* set in the number of a request that the kernel repeats */
+#define WHOSE 0x80085301	   /* ssid's own ioctl: returns a descriptor's handle */
 #define POLLED "/run/ssi/porter.polled"
 #define NOTIFY_RESEND 7
 
 enum {
-	ERESTARTSYS = 512,	/* the kernel returns EINTR or restarts the call */
+	ERESTARTSYS = 512, /* the kernel returns EINTR or restarts the call */
 	MOST_POLLED = 16384,
-	MOST_TAKEN = 16,	/* requests in a turn of the loop */
+	MOST_TAKEN = 16, /* requests in a turn of the loop */
 	MOST_REQUEST = FRAME_MOST_DATA,
 	LARGE = 16 * 1024,
 };
 
 static int channel = -1;
-static struct request *spare;	/* the kernel's next request is read there */
-static int asked[2], told[2];	/* pipes; see below */
+static struct request *spare; /* the kernel's next request is read there */
+static int asked[2], told[2]; /* pipes; see below */
 static uint64_t *all_polled;
 
 bool has_channel(void)
@@ -87,8 +87,7 @@ static void write_channel(const struct iovec *parts, int count, size_t size)
 	if (size < LARGE) {
 		if (writev(channel, parts, count) < 0)
 			write_interrupted(parts->iov_base);
-	} else if (writev(told[1], parts, count) == (ssize_t)size &&
-		 splice(told[0], NULL, channel, NULL, size, 0) < 0)
+	} else if (writev(told[1], parts, count) == (ssize_t)size && splice(told[0], NULL, channel, NULL, size, 0) < 0)
 		empty_pipe(told[0], size);
 }
 
@@ -114,7 +113,8 @@ static void wake_poller(uint64_t polled)
 		struct fuse_out_header head;
 		struct fuse_notify_poll_wakeup_out out;
 	} said = {
-		.head = { .len = sizeof(said), .error = FUSE_NOTIFY_POLL }, .out = { .kh = polled },
+		.head = { .len = sizeof(said), .error = FUSE_NOTIFY_POLL },
+		.out = { .kh = polled },
 	};
 
 	(void)!write(channel, &said, sizeof(said));
@@ -224,7 +224,9 @@ static void limit_request(struct request *request)
 static void report_request(const struct request *request)
 {
 	const struct frame head = {
-		.type = FRAME_REQUEST, .id = request->unique, .length = (uint32_t)request->length,
+		.type = FRAME_REQUEST,
+		.id = request->unique,
+		.length = (uint32_t)request->length,
 		.value = request->about,
 	};
 
@@ -292,7 +294,8 @@ static bool prepare_control(struct frame *head, const struct fuse_in_header *req
 	const struct control *control = find_control(in->cmd);
 	const uint64_t unique = request->unique;
 	const int refused = head->kind == KIND_FIFO ? CONTROL_DEVICE | CONTROL_VALUE | CONTROL_SETS :
-			    head->kind == KIND_FILE ? CONTROL_DEVICE : 0;
+			    head->kind == KIND_FILE ? CONTROL_DEVICE :
+						      0;
 	struct {
 		struct fuse_ioctl_out out;
 		struct fuse_ioctl_iovec places[2];
@@ -306,7 +309,8 @@ static bool prepare_control(struct frame *head, const struct fuse_in_header *req
 		again.out.in_iovs = control->given ? 1 : 0;
 		again.out.out_iovs = control->returned ? 1 : 0;
 		again.places[0] = (struct fuse_ioctl_iovec){ .base = in->arg, .len = control->given };
-		again.places[again.out.in_iovs] = (struct fuse_ioctl_iovec){ .base = in->arg, .len = control->returned };
+		again.places[again.out.in_iovs] =
+			(struct fuse_ioctl_iovec){ .base = in->arg, .len = control->returned };
 		say(unique, 0, &again.out, sizeof(again.out), again.places,
 		    (again.out.in_iovs + again.out.out_iovs) * sizeof(again.places[0]));
 		return false;
@@ -407,7 +411,10 @@ static size_t prepare(struct frame *head, const struct fuse_in_header *in, const
 static void ask_there(const struct fuse_in_header *in, uint64_t handle, const struct route *route)
 {
 	struct frame head = {
-		.type = FRAME_CALL, .kind = kind_of(route->handle), .owner = route->owner, .id = in->unique & ~RESENT,
+		.type = FRAME_CALL,
+		.kind = kind_of(route->handle),
+		.owner = route->owner,
+		.id = in->unique & ~RESENT,
 		.end = end_of(route, handle),
 	};
 	struct request *request;
@@ -458,7 +465,7 @@ static void take_request(const struct fuse_in_header *in)
 		decide(in);
 	else if (route)
 		ask_there(in, handle, route);
-	else	/* the handle led to a node that has died */
+	else /* the handle led to a node that has died */
 		say(in->unique, -EIO, NULL, 0, NULL, 0);
 	if (closes)
 		say(unique, 0, NULL, 0, NULL, 0);
@@ -473,8 +480,8 @@ static void watch(const struct request *from)
 	struct request *request = requests;
 	uint64_t *polled;
 
-	while (request && (request->state != REQUEST_WATCHES || *request->polled != in->kh ||
-			   request->head.value != in->events))
+	while (request &&
+	       (request->state != REQUEST_WATCHES || *request->polled != in->kh || request->head.value != in->events))
 		request = request->next;
 	if (request)
 		return;

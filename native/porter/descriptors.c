@@ -71,7 +71,7 @@ static ssize_t transfer(const struct call *call, int fd, void *place, size_t siz
 /* Whether the terminal's driver has to time a read, which poll() does not do (VMIN and VTIME). */
 static bool is_timed(int fd)
 {
-	static int is_terminal = -1;	/* a holder has one object */
+	static int is_terminal = -1; /* a holder has one object */
 	struct termios settings;
 	int number;
 
@@ -97,7 +97,9 @@ static struct outcome read_timed(const struct call *call, int fd, bool waits)
 	const ssize_t got = read(own >= 0 && !fcntl(own, F_SETFL, 0) ? own : fd, room, most);
 
 	(void)waits;
-	return (struct outcome){ .result = got < 0 ? failure() : got, .data = room, .length = got < 0 ? 0 : (size_t)got };
+	return (struct outcome){ .result = got < 0 ? failure() : got,
+				 .data = room,
+				 .length = got < 0 ? 0 : (size_t)got };
 }
 
 static void attempt_read(struct call *call, int fd)
@@ -175,7 +177,8 @@ static struct outcome lock(const struct call *call, int fd, bool waits)
 	if (!waits && result == -EINTR)
 		result = -EWOULDBLOCK;
 	return (struct outcome){
-		.result = result, .would_wait = !waits && result == -EWOULDBLOCK && !(how & LOCK_NB),
+		.result = result,
+		.would_wait = !waits && result == -EWOULDBLOCK && !(how & LOCK_NB),
 	};
 }
 

@@ -28,8 +28,8 @@ static struct outcome open_fifo(const struct call *call, int root, bool waits)
 
 	(void)waits;
 	memcpy(&name, call->data, sizeof(name));
-	fd = call->head.flags & FLAG_STANDS ? open_standing(root, &name, (int)call->head.value)
-					    : open_name(root, &name, (int)call->head.value);
+	fd = call->head.flags & FLAG_STANDS ? open_standing(root, &name, (int)call->head.value) :
+					      open_name(root, &name, (int)call->head.value);
 	return (struct outcome){ .result = fd < 0 ? -errno : 0, .fd = fd };
 }
 

@@ -11,7 +11,7 @@
 #include <sys/stat.h>
 #include <termios.h>
 
-enum { MOST_HELD = 64 };	/* higher descriptors are the ghost's own (../bin/onnode.c) */
+enum { MOST_HELD = 64 }; /* higher descriptors are the ghost's own (../bin/onnode.c) */
 
 static uint64_t ghost_of(uint64_t number)
 {
@@ -42,7 +42,10 @@ static void set_ghost(struct call *call)
 	if (before)
 		close_end(before);
 	(void)add_end((struct end){
-		.kind = KIND_FILE, .number = last, .fd = pid ? pidfd_open(pid, 0) : -1, .ghost = pid,
+		.kind = KIND_FILE,
+		.number = last,
+		.fd = pid ? pidfd_open(pid, 0) : -1,
+		.ghost = pid,
 	});
 	answer(call, 0, NULL, 0);
 	attempt_all(KIND_FILE, first, last - 1);
@@ -110,7 +113,10 @@ static bool fetch(struct call *call)
 		return false;
 	if (fd >= 0)
 		call->end = adopt((struct end){
-			.kind = KIND_FILE, .number = call->head.end, .fd = fd, .ghost = ghost->ghost,
+			.kind = KIND_FILE,
+			.number = call->head.end,
+			.fd = fd,
+			.ghost = ghost->ghost,
 		});
 	if (!call->end)
 		answer(call, -EBADF, NULL, 0);

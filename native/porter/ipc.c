@@ -17,15 +17,15 @@
 enum {
 	MOST_TEXT = 64 * 1024,
 	SHORT_TEXT = 256,
-	MOST_SEMAPHORES = 4000,		/* of a set in a snapshot */
-	GET_UNDO = 21,			/* image/kernel/patches/sem-undo-sums.patch */
+	MOST_SEMAPHORES = 4000, /* of a set in a snapshot */
+	GET_UNDO = 21,		/* image/kernel/patches/sem-undo-sums.patch */
 };
 
 /* A snapshot after its header: this structure, then messages or values, then answers. */
 struct about {
 	int32_t key;
 	uint32_t mode, uid, gid, cuid, cgid;
-	uint32_t count, room;	/* room: bytes in a queue */
+	uint32_t count, room; /* room: bytes in a queue */
 	uint32_t undos;
 };
 
@@ -36,7 +36,7 @@ struct message {
 
 struct value {
 	int32_t value;
-	int32_t undo;		/* the sum of the adjustments of this node's own processes */
+	int32_t undo; /* the sum of the adjustments of this node's own processes */
 };
 
 /* One adjustment for each semaphore follows. */
@@ -45,7 +45,7 @@ struct undo {
 };
 
 static union {
-	struct ipc64_perm permissions;	/* the first member of `set`, `queue` and `memory` */
+	struct ipc64_perm permissions; /* the first member of `set`, `queue` and `memory` */
 	struct {
 		long type;
 		unsigned char text[MOST_TEXT];
@@ -73,7 +73,8 @@ static int64_t do_semop(const struct frame *head, const void *data, size_t lengt
 {
 	const struct timespec now = { 0 };
 	const struct timespec most = {
-		.tv_sec = head->offset / 1000000000, .tv_nsec = head->offset % 1000000000,
+		.tv_sec = head->offset / 1000000000,
+		.tv_nsec = head->offset % 1000000000,
 	};
 	const struct timespec *timeout = !wait ? &now : head->offset < 0 ? NULL : &most;
 
@@ -167,7 +168,8 @@ static size_t size_of_outcome(const struct frame *head, int64_t result)
 	if (head->value != IPC_STAT)
 		return 0;
 	return kind_of(head->end) == IPC_SEMAPHORES ? sizeof(outcome.set) :
-	       kind_of(head->end) == IPC_QUEUE ? sizeof(outcome.queue) : sizeof(outcome.memory);
+	       kind_of(head->end) == IPC_QUEUE	    ? sizeof(outcome.queue) :
+						      sizeof(outcome.memory);
 }
 
 /* -- operations -------------------------------------------------------------------------------- */
@@ -235,7 +237,10 @@ static struct outcome perform(const struct call *call, int fd, bool waits)
 		result = failing(do_call(&call->head, given.data, given.length, waits));
 	become_root(&given);
 	return (struct outcome){
-		.result = result, .value = call->value, .data = &outcome, .length = size_of_outcome(&call->head, result),
+		.result = result,
+		.value = call->value,
+		.data = &outcome,
+		.length = size_of_outcome(&call->head, result),
 		.would_wait = !waits && would_wait(call, result),
 	};
 }
@@ -257,7 +262,10 @@ static void do_with_undo(struct call *call)
 	call->end = find_end(KIND_IPC, call->head.owner, pid);
 	if (!call->end)
 		call->end = begin_holder((struct end){
-			.kind = KIND_IPC, .owner = call->head.owner, .number = pid, .fd = -1,
+			.kind = KIND_IPC,
+			.owner = call->head.owner,
+			.number = pid,
+			.fd = -1,
 		});
 	if (call->end)
 		pass_on(call);
@@ -398,15 +406,17 @@ static bool set_next(uint32_t kind, int id)
 	char text[16];
 	const struct iovec part = { .iov_base = text, .iov_len = (size_t)snprintf(text, sizeof(text), "%d", id) };
 
-	return write_file(kind == IPC_QUEUE ? "/proc/sys/kernel/msg_next_id" : "/proc/sys/kernel/sem_next_id",
-			  &part, 1);
+	return write_file(kind == IPC_QUEUE ? "/proc/sys/kernel/msg_next_id" : "/proc/sys/kernel/sem_next_id", &part,
+			  1);
 }
 
 static int64_t make_object(uint64_t object, const struct about *about)
 {
 	const struct given creator = { .caller = { .uid = about->cuid, .gid = about->cgid } };
 	const struct frame request = {
-		.end = FRAME_IPC(kind_of(object), about->key), .offset = about->count, .value = IPC_CREAT | IPC_EXCL | 0600,
+		.end = FRAME_IPC(kind_of(object), about->key),
+		.offset = about->count,
+		.value = IPC_CREAT | IPC_EXCL | 0600,
 	};
 	int64_t made = -EPERM;
 
@@ -433,7 +443,8 @@ static bool give_permissions(uint64_t object, const struct about *about)
 {
 	/* A set has its permissions at the same offset. */
 	outcome.queue = (struct msqid64_ds){
-		.msg_perm = { .uid = about->uid, .gid = about->gid, .mode = about->mode }, .msg_qbytes = about->room,
+		.msg_perm = { .uid = about->uid, .gid = about->gid, .mode = about->mode },
+		.msg_qbytes = about->room,
 	};
 	return !control_object(object, IPC_SET, 0, &outcome);
 }
@@ -464,8 +475,12 @@ static void make_undo(int id, const struct undo *undo, const int32_t *values, ui
 		struct sembuf operations[MOST_SEMAPHORES];
 	} given = { .caller = { .pid = undo->pid } };
 	struct frame head = {
-		.type = FRAME_CALL, .kind = KIND_IPC, .operation = OPERATION_SEMOP, .flags = FLAG_FORGOTTEN,
-		.owner = undo->owner, .id = (uint64_t)undo->pid << 32 | (uint32_t)id,
+		.type = FRAME_CALL,
+		.kind = KIND_IPC,
+		.operation = OPERATION_SEMOP,
+		.flags = FLAG_FORGOTTEN,
+		.owner = undo->owner,
+		.id = (uint64_t)undo->pid << 32 | (uint32_t)id,
 		.end = FRAME_IPC(IPC_SEMAPHORES, id),
 	};
 	size_t used = 0;
@@ -473,7 +488,9 @@ static void make_undo(int id, const struct undo *undo, const int32_t *values, ui
 	for (uint32_t i = 0; i < count; i++)
 		if (values[i])
 			given.operations[used++] = (struct sembuf){
-				.sem_num = (unsigned short)i, .sem_op = (short)-(short)values[i], .sem_flg = SEM_UNDO | IPC_NOWAIT,
+				.sem_num = (unsigned short)i,
+				.sem_op = (short)-(short)values[i],
+				.sem_flg = SEM_UNDO | IPC_NOWAIT,
 			};
 	head.length = (uint32_t)(sizeof(given.caller) + used * sizeof(given.operations[0]));
 	if (used)
@@ -555,7 +572,9 @@ static struct outcome restore(const struct call *call, const struct frame_kept *
 		 !(kind == IPC_QUEUE ? make_messages(id, &about, from) : make_values(id, &about, from)))
 		return (struct outcome){ .result = -EIO };
 	return (struct outcome){
-		.result = (uint32_t)about.key, .data = &outcome, .length = list_undoers(&about, behind),
+		.result = (uint32_t)about.key,
+		.data = &outcome,
+		.length = list_undoers(&about, behind),
 	};
 }
 
@@ -590,5 +609,9 @@ static void attempt(struct call *call)
 }
 
 const struct kind ipc_kind = {
-	.attempt = attempt, .has_no_owners = true, .describe = describe, .restore = restore, .discard = discard,
+	.attempt = attempt,
+	.has_no_owners = true,
+	.describe = describe,
+	.restore = restore,
+	.discard = discard,
 };

@@ -10,13 +10,13 @@
 #include "buffer.h"
 #include "unix.h"
 
-enum { MOST_HELD = 1024 };	/* files of one link that the other side has not opened yet */
+enum { MOST_HELD = 1024 }; /* files of one link that the other side has not opened yet */
 
 enum link_state {
-	CONNECTED = 1,	/* waits for its line */
-	AWAITED = 2,	/* the client is to come */
+	CONNECTED = 1, /* waits for its line */
+	AWAITED = 2,   /* the client is to come */
 	CARRIED = 3,
-	CLOSING = 4,	/* the last frame is queued; waits until the other porter has read all */
+	CLOSING = 4, /* the last frame is queued; waits until the other porter has read all */
 };
 
 struct link {
@@ -26,20 +26,20 @@ struct link {
 	enum link_state state;
 	int local, line;
 	struct unix_client client;
-	int process;		/* of datagrams: a pidfd of the client, which may send until its exit */
+	int process; /* of datagrams: a pidfd of the client, which may send until its exit */
 	unsigned int ticks;
-	struct buffer in, out;	/* from the line, and to it */
-	struct buffer held;	/* files announced to the other porter, oldest first; -1: taken */
-	uint64_t first;		/* the number of the first held file; the rest count up */
-	struct buffer come;	/* received files that go with the next data */
-	uint32_t opened;	/* files opened here and not yet reported to the other porter */
-	enum { OPENS_NONE, TO_OPEN, OPENING } opens;	/* the file announced first in `in` */
-	bool in_waits;		/* for room in the local socket */
-	bool in_broken;		/* the local socket accepts no more data */
-	bool local_ended;	/* the porter reads no more from the local socket */
-	bool line_ended;	/* the line delivers no more data */
-	bool line_mute;		/* the line accepts no more data */
-	bool finishes;		/* of datagrams: the client sends no more */
+	struct buffer in, out;			     /* from the line, and to it */
+	struct buffer held;			     /* files announced to the other porter, oldest first; -1: taken */
+	uint64_t first;				     /* the number of the first held file; the rest count up */
+	struct buffer come;			     /* received files that go with the next data */
+	uint32_t opened;			     /* files opened here and not yet reported to the other porter */
+	enum { OPENS_NONE, TO_OPEN, OPENING } opens; /* the file announced first in `in` */
+	bool in_waits;				     /* for room in the local socket */
+	bool in_broken;				     /* the local socket accepts no more data */
+	bool local_ended;			     /* the porter reads no more from the local socket */
+	bool line_ended;			     /* the line delivers no more data */
+	bool line_mute;				     /* the line accepts no more data */
+	bool finishes;				     /* of datagrams: the client sends no more */
 };
 
 /* -- unix.c ------------------------------------------------------------------------------------- */
@@ -60,7 +60,7 @@ void close_files(struct buffer *files, size_t count);
 /* -- open files that are passed on: unixfiles.c -------------------------------------------------- */
 
 enum {
-	MOST_FILES = 253,	/* in a message: the kernel's SCM_MAX_FD */
+	MOST_FILES = 253, /* in a message: the kernel's SCM_MAX_FD */
 	MOST_PATH = 1024,
 };
 

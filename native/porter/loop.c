@@ -9,7 +9,7 @@
 
 enum {
 	ABOVE_OTHERS = 16 * 1024,
-	MOST_RECEIVED = 16,	/* packets from ssid in a turn of the loop */
+	MOST_RECEIVED = 16, /* packets from ssid in a turn of the loop */
 };
 
 struct awaited {
@@ -19,7 +19,7 @@ struct awaited {
 
 struct packet {
 	struct packet *next;
-	int fd;			/* attached to the packet, or -1 */
+	int fd; /* attached to the packet, or -1 */
 	size_t length;
 	unsigned char bytes[];
 };
@@ -32,7 +32,7 @@ static void **retired;
 static size_t retired_count, retired_room;
 
 static int listener = -1, node_daemon = -1;
-static struct packet *packets, **last_packet = &packets;	/* not yet sent to ssid */
+static struct packet *packets, **last_packet = &packets; /* not yet sent to ssid */
 
 /* -- the loop --------------------------------------------------------------------------------------- */
 
@@ -167,7 +167,10 @@ ssize_t receive_packet(int from, void *place, size_t size, int *fd)
 	} control = { 0 };
 	struct iovec part = { .iov_base = place, .iov_len = size };
 	struct msghdr message = {
-		.msg_iov = &part, .msg_iovlen = 1, .msg_control = &control, .msg_controllen = sizeof(control),
+		.msg_iov = &part,
+		.msg_iovlen = 1,
+		.msg_control = &control,
+		.msg_controllen = sizeof(control),
 	};
 	const ssize_t got = recvmsg(from, &message, MSG_CMSG_CLOEXEC | MSG_DONTWAIT);
 	struct frame head;
@@ -259,13 +262,13 @@ static bool receive_one(void)
 static void on_daemon(void *what, short events)
 {
 	(void)what;
-	while (events & POLLOUT && packets && send_packet(node_daemon, NULL, packets->bytes, packets->length,
-						       packets->fd))
+	while (events & POLLOUT && packets &&
+	       send_packet(node_daemon, NULL, packets->bytes, packets->length, packets->fd))
 		drop_packet();
 	for (int i = 0; i < MOST_RECEIVED && node_daemon >= 0 && receive_one(); i++)
 		;
 	if (!is_holder)
-		attempt_all(KIND_FILE, 0, UINT64_MAX);	/* the calls that wait for news of a ghost */
+		attempt_all(KIND_FILE, 0, UINT64_MAX); /* the calls that wait for news of a ghost */
 }
 
 bool daemon_has_more(void)

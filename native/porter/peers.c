@@ -14,30 +14,30 @@
 #include <netinet/tcp.h>
 
 enum {
-	MOST_GUESTS = 16,	/* connections not yet accepted */
-	GREET_S = 10,		/* the time that a connecting node has to identify itself */
+	MOST_GUESTS = 16, /* connections not yet accepted */
+	GREET_S = 10,	  /* the time that a connecting node has to identify itself */
 	AGAIN_MS = 20,
 	LATER_MS = 20,
 	RESERVED = 1024,	/* only root may take ports below */
-	LEAST_READ = 64 * 1024,	/* the least room for one read */
+	LEAST_READ = 64 * 1024, /* the least room for one read */
 	/* A line's buffer takes several pieces of the largest frame before its contents have to move. */
 	LINE_ROOM = 2 * (sizeof(struct frame) + FRAME_MOST_DATA),
 };
 
 /* A stream that carries frames both ways. Unsent bytes wait in `out`. */
 struct line {
-	int fd;			/* -1: not connected */
+	int fd; /* -1: not connected */
 	struct buffer in, out;
 };
 
 struct peer {
 	struct peer *next;
 	struct frame_peer about;
-	struct line there;	/* for this node's calls */
-	struct line here;	/* for the peer's calls */
+	struct line there; /* for this node's calls */
+	struct line here;  /* for the peer's calls */
 	bool wanted, connecting;
-	int64_t again_ms;	/* when a line is tried again */
-	bool is_late;		/* the frames queued in `there` go with the next frame, or when the loop is idle */
+	int64_t again_ms; /* when a line is tried again */
+	bool is_late;	  /* the frames queued in `there` go with the next frame, or when the loop is idle */
 };
 
 uint32_t own_owner;
@@ -172,7 +172,9 @@ static void begin_line(struct peer *peer)
 {
 	struct sockaddr_in own = { .sin_family = AF_INET, .sin_addr.s_addr = own_address };
 	const struct sockaddr_in address = {
-		.sin_family = AF_INET, .sin_port = htons(FRAME_PORT), .sin_addr.s_addr = peer->about.address,
+		.sin_family = AF_INET,
+		.sin_port = htons(FRAME_PORT),
+		.sin_addr.s_addr = peer->about.address,
 	};
 	const int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 
@@ -277,7 +279,9 @@ static void take_guest(void *what, short events)
 static void listen_at(uint32_t address)
 {
 	const struct sockaddr_in own = {
-		.sin_family = AF_INET, .sin_port = htons(FRAME_PORT), .sin_addr.s_addr = address,
+		.sin_family = AF_INET,
+		.sin_port = htons(FRAME_PORT),
+		.sin_addr.s_addr = address,
 	};
 	const int yes = 1, most_s = GREET_S;
 
@@ -379,7 +383,10 @@ static void await_there(struct peer *peer)
 	if (peer->there.fd < 0 && peer->wanted && now_ms() >= peer->again_ms)
 		begin_line(peer);
 	if (peer->there.fd >= 0)
-		await(peer->there.fd, peer->connecting ? POLLOUT : peer->is_late ? POLLIN : events_of(&peer->there),
+		await(peer->there.fd,
+		      peer->connecting ? POLLOUT :
+		      peer->is_late    ? POLLIN :
+					 events_of(&peer->there),
 		      on_outgoing, peer);
 	else if (peer->wanted)
 		await_time(AGAIN_MS);

@@ -27,13 +27,13 @@
 #include "frame.h"
 
 #ifndef SO_PASSRIGHTS
-#define SO_PASSRIGHTS 83	/* of Linux 6.16 */
+#define SO_PASSRIGHTS 83 /* of Linux 6.16 */
 #endif
 
 /* -- main.c ------------------------------------------------------------------------------------ */
 
-extern int porter_root;			/* the directory where the root is mounted */
-extern const char *porter_userland;	/* the file of the userland's mount namespace */
+extern int porter_root;		    /* the directory where the root is mounted */
+extern const char *porter_userland; /* the file of the userland's mount namespace */
 
 /* -- the loop and ssid: loop.c ----------------------------------------------------------------- */
 
@@ -54,13 +54,14 @@ void *grow(void *place, size_t size);
 /* Returns an allocated copy of `data`. */
 void *copy_of(const void *data, size_t size);
 /* Removes an element from a list. */
-#define take_out(list, one) do {			\
-	typeof(one) *place_ = &(list);			\
-							\
-	while (*place_ != (one))			\
-		place_ = &(*place_)->next;		\
-	*place_ = (one)->next;				\
-} while (0)
+#define take_out(list, one)                        \
+	do {                                       \
+		typeof(one) *place_ = &(list);     \
+                                                   \
+		while (*place_ != (one))           \
+			place_ = &(*place_)->next; \
+		*place_ = (one)->next;             \
+	} while (0)
 
 /* Closes a descriptor, if there is one; returns -1. */
 static inline int close_one(int fd)
@@ -146,23 +147,23 @@ void repeat_requests(void);
 struct end {
 	struct end *next;
 	uint8_t kind;
-	uint32_t owner;		/* 0: any node that knows the number */
+	uint32_t owner; /* 0: any node that knows the number */
 	uint64_t number;
-	int fd;			/* the object, or the line to its holder */
+	int fd; /* the object, or the line to its holder */
 	pid_t holder;
 	bool is_used;
-	size_t carried;		/* bytes */
-	pid_t ghost;		/* of a ghost's descriptor */
-	void *more;		/* data specific to the kind */
-	size_t told;		/* ssid receives so many bytes of `more` */
-	bool pending;		/* the kind's `run` is due */
-	bool is_closed;		/* closing one end may close another, which a loop then meets */
+	size_t carried; /* bytes */
+	pid_t ghost;	/* of a ghost's descriptor */
+	void *more;	/* data specific to the kind */
+	size_t told;	/* ssid receives so many bytes of `more` */
+	bool pending;	/* the kind's `run` is due */
+	bool is_closed; /* closing one end may close another, which a loop then meets */
 };
 
 enum call_state {
 	CALL_WAITS,
-	CALL_REMOVES,		/* done: ssid makes the other nodes forget the object */
-	CALL_DONE,		/* the answer goes after this turn of the loop, with the object's snapshot */
+	CALL_REMOVES, /* done: ssid makes the other nodes forget the object */
+	CALL_DONE,    /* the answer goes after this turn of the loop, with the object's snapshot */
 	CALL_ANSWERED,
 	CALL_GONE,
 };
@@ -176,20 +177,20 @@ struct call {
 	struct frame head;
 	enum call_state state;
 	bool by_daemon, cancelled;
-	const unsigned char *data;	/* the call's data, later the answer's */
+	const unsigned char *data; /* the call's data, later the answer's */
 	size_t length;
-	unsigned char *own;	/* the buffer behind `data`, if the call owns a copy */
+	unsigned char *own; /* the buffer behind `data`, if the call owns a copy */
 	size_t written;
 	struct end *end;
-	int fd;			/* the descriptor on which the call waits, if any */
+	int fd; /* the descriptor on which the call waits, if any */
 	short events;
-	pid_t worker;		/* the child that performs the call, if any; `fd` leads to that child */
-	pid_t sleeper;		/* the worker of a holder that performs the call */
+	pid_t worker;  /* the child that performs the call, if any; `fd` leads to that child */
+	pid_t sleeper; /* the worker of a holder that performs the call */
 	int64_t result;
 	uint32_t value;
-	uint64_t object;	/* the call's object if an heir can recreate that object, else 0 */
-	bool changes, removes;	/* the call changes or removes the object */
-	uint32_t remover;	/* the process that asked for the removal */
+	uint64_t object;       /* the call's object if an heir can recreate that object, else 0 */
+	bool changes, removes; /* the call changes or removes the object */
+	uint32_t remover;      /* the process that asked for the removal */
 };
 
 /* The outcome of an operation that may have to wait. */
@@ -198,8 +199,8 @@ struct outcome {
 	uint32_t value;
 	size_t length;
 	const void *data;
-	int fd;			/* of a worker: passed to the porter, if above 0 */
-	bool would_wait;	/* nothing has been done */
+	int fd;		 /* of a worker: passed to the porter, if above 0 */
+	bool would_wait; /* nothing has been done */
 };
 
 /* Performs an operation; blocks only if `waits`. */
@@ -218,8 +219,8 @@ struct kind {
 	void (*run)(struct end *end);
 	/* Registers an end's descriptors with await_end(). */
 	void (*await)(struct end *end);
-	bool has_no_owners;	/* any node that knows an end's number may use the end, and
-				 * `attempt` finds ends itself */
+	bool has_no_owners; /* any node that knows an end's number may use the end, and
+			     * `attempt` finds ends itself */
 
 	/* Cleans up after the porter has closed the ends of a dead node. */
 	void (*tidy)(void);
@@ -284,7 +285,7 @@ void do_or_wait(struct call *call, worker_act *act, int fd);
 void begin_worker(struct call *call, worker_act *act, int fd);
 /* Ends a kind's workers: for one end, or (0) for all ends. */
 void end_workers(uint8_t kind, uint64_t end);
-enum { TO_PORTER = 0 };		/* a descriptor of a child */
+enum { TO_PORTER = 0 }; /* a descriptor of a child */
 /* Starts a child that runs `work` with a duplicate of `fd`; returns -1 on failure. `line` leads to
  * the child, or is -1. */
 pid_t begin_child(void (*work)(int fd), int fd, int *line);
@@ -318,7 +319,7 @@ void forget_messages(struct end *end);
 struct given {
 	struct frame_caller caller;
 	const void *groups;
-	const unsigned char *data;	/* the data after the groups; NULL: truncated */
+	const unsigned char *data; /* the data after the groups; NULL: truncated */
 	size_t length;
 };
 

@@ -18,7 +18,7 @@
 
 enum {
 	MOST_TEXT = 32 * 1024,
-	QUEUE_BITS = 56,	/* of a queue's id or an end's number */
+	QUEUE_BITS = 56, /* of a queue's id or an end's number */
 };
 
 /* image/kernel/patches/mqueue-shared.patch */
@@ -44,15 +44,15 @@ struct queue {
 struct opened {
 	struct queue *queue;
 	uint32_t access;
-	int line;		/* to the child that receives the end's notification, or -1 */
+	int line; /* to the child that receives the end's notification, or -1 */
 	pid_t notified;
-	bool noted;		/* the notification has arrived */
+	bool noted; /* the notification has arrived */
 };
 
 /* A queue's snapshot after the name: this structure, then messages and ends, then answers. */
 struct about {
 	uint32_t mode, uid, gid;
-	uint32_t most, size;	/* messages, and bytes of each */
+	uint32_t most, size; /* messages, and bytes of each */
 	uint32_t messages, ends, spare;
 };
 
@@ -64,7 +64,7 @@ enum noted { NOT_NOTIFIED = 0, TO_NOTIFY = 1, NOTIFIED = 2 };
 
 struct held {
 	uint64_t number;
-	uint32_t owner, access;	/* O_RDWR and so on */
+	uint32_t owner, access; /* O_RDWR and so on */
 	uint32_t noted, spare;
 };
 
@@ -145,7 +145,11 @@ static struct end *add_opened(struct queue *queue, int fd, uint32_t owner, uint6
 	const struct opened opened = { .queue = queue, .access = access & O_ACCMODE, .line = -1 };
 
 	return add_end((struct end){
-		.kind = KIND_QUEUE, .owner = owner, .number = number, .fd = fd, .more = copy_of(&opened, sizeof(opened)),
+		.kind = KIND_QUEUE,
+		.owner = owner,
+		.number = number,
+		.fd = fd,
+		.more = copy_of(&opened, sizeof(opened)),
 	});
 }
 
@@ -208,7 +212,10 @@ static void open_queue(struct call *call)
 	if (queue) {
 		/* In the kernel's layout (mqueue-elsewhere.patch). */
 		const uint32_t about[] = {
-			file.st_mode, file.st_uid, file.st_gid, (uint32_t)attributes.mq_msgsize,
+			file.st_mode,
+			file.st_uid,
+			file.st_gid,
+			(uint32_t)attributes.mq_msgsize,
 		};
 		const uint64_t number = make_number(QUEUE_BITS);
 
@@ -404,8 +411,7 @@ static enum saying describe(uint64_t object)
 	got = ioctl(queue->fd, MQUEUE_LOOK, &look);
 	before = look.waiting * sizeof(uint32_t);
 	about.messages = look.messages;
-	if (got < 0 || !save(room + before, (size_t)got - before) ||
-	    !save_ends(queue, look.notified, &about.ends))
+	if (got < 0 || !save(room + before, (size_t)got - before) || !save_ends(queue, look.notified, &about.ends))
 		return IS_TOO_LARGE;
 	memcpy(saved + place, &about, sizeof(about));
 	return IS_SAID;
@@ -427,7 +433,7 @@ static void look_at(struct call *call)
 
 static bool make_messages(int fd, uint32_t count, struct reader *from)
 {
-	const struct timespec at_once = { 0 };	/* a full queue must not block the porter */
+	const struct timespec at_once = { 0 }; /* a full queue must not block the porter */
 	struct message one;
 
 	for (uint32_t i = 0; i < count; i++) {
@@ -487,7 +493,7 @@ static int64_t make_queue(uint64_t id, const char *name, const struct about *abo
 	if (fd < 0) {
 		const int error = errno;
 
-		end_filling();	/* the name may be another queue's by now */
+		end_filling(); /* the name may be another queue's by now */
 		return -error;
 	}
 	if (!fchown(fd, about->uid, about->gid) && !fchmod(fd, about->mode) && make_messages(fd, about->messages, from))
@@ -582,6 +588,10 @@ static void attempt(struct call *call)
 }
 
 const struct kind queue_kind = {
-	.attempt = attempt, .forget = forget, .tidy = tidy_all, .describe = describe, .restore = restore,
+	.attempt = attempt,
+	.forget = forget,
+	.tidy = tidy_all,
+	.describe = describe,
+	.restore = restore,
 	.discard = discard,
 };

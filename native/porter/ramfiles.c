@@ -9,8 +9,9 @@
 void *map_file(const char *path, size_t size)
 {
 	const int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
-	void *place = fd < 0 || ftruncate(fd, (off_t)size) ? MAP_FAILED :
-			mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+	void *place = fd < 0 || ftruncate(fd, (off_t)size) ?
+			      MAP_FAILED :
+			      mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
 
 	if (place == MAP_FAILED) {
 		(void)fprintf(stderr, "porter: %s: %s\n", path, strerror(errno));

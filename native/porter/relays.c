@@ -16,13 +16,13 @@
 #include <sys/stat.h>
 
 enum {
-	PIECE = 32 * 1024,	/* the limit for one read or write */
-	MOST_OUT = 64 * 1024,	/* bytes on their way out; beyond this limit the writer blocks */
+	PIECE = 32 * 1024,    /* the limit for one read or write */
+	MOST_OUT = 64 * 1024, /* bytes on their way out; beyond this limit the writer blocks */
 	MOST_SAVED = 4 * 1024 * 1024,
 	NUMBER_SHIFT = 26,
 	RELAY_MASK = (1 << 24) - 1,
 	MOST_MOVE = 32,
-	SHUT_AS_CLOSED = 0x551,	/* image/kernel/patches/unix-datagrams.patch */
+	SHUT_AS_CLOSED = 0x551, /* image/kernel/patches/unix-datagrams.patch */
 };
 
 /* Set in the numbers of relays' requests: the kernel's numbers are never so high. */
@@ -31,14 +31,14 @@ enum {
 enum relay_state { RESTS = 1, RUNS = 2, FREEZES = 3, FROZEN = 4 };
 
 enum relay_flags {
-	FAR_ENDED = 1,		/* nothing more comes from the far end */
-	NEAR_ENDED = 2,		/* nothing more is written to the socket */
-	IN_BROKEN = 4,		/* the process no longer reads from the socket */
-	OUT_BROKEN = 8,		/* the far end takes nothing more */
-	OUT_SHUT = 16,		/* the far end knows that nothing more comes */
+	FAR_ENDED = 1,	/* nothing more comes from the far end */
+	NEAR_ENDED = 2, /* nothing more is written to the socket */
+	IN_BROKEN = 4,	/* the process no longer reads from the socket */
+	OUT_BROKEN = 8, /* the far end takes nothing more */
+	OUT_SHUT = 16,	/* the far end knows that nothing more comes */
 	/* Of datagrams. There NEAR_ENDED is that the socket has been closed. */
-	FAR_GONE = 32,		/* the other end of the far end has been closed */
-	SHUT_READS = 64,	/* halves that the process has shut, which the other end does not hear */
+	FAR_GONE = 32,	 /* the other end of the far end has been closed */
+	SHUT_READS = 64, /* halves that the process has shut, which the other end does not hear */
 	SHUT_WRITES = 128,
 };
 
@@ -48,32 +48,32 @@ enum relay_flags {
  */
 struct saved_relay {
 	uint32_t flags;
-	uint32_t uid, gid;	/* SO_PEERCRED's */
-	uint32_t type;		/* SOCK_STREAM and so on */
-	uint32_t send_room;	/* SO_SNDBUF's */
-	uint32_t in, out;	/* bytes */
+	uint32_t uid, gid;  /* SO_PEERCRED's */
+	uint32_t type;	    /* SOCK_STREAM and so on */
+	uint32_t send_room; /* SO_SNDBUF's */
+	uint32_t in, out;   /* bytes */
 };
 
 /* The part of a relay that ssid knows. */
 struct told_relay {
 	uint64_t inode, handle;
-	uint32_t state;		/* enum relay_state */
-	char move[MOST_MOVE];	/* the move for which the relay rests or freezes */
+	uint32_t state;	      /* enum relay_state */
+	char move[MOST_MOVE]; /* the move for which the relay rests or freezes */
 } __attribute__((packed));
 
 struct relay {
 	struct told_relay told;
 	struct end *end;
-	struct saved_relay saved;	/* without the byte counts */
+	struct saved_relay saved; /* without the byte counts */
 	uint32_t serial;
-	int near, far;		/* far: the descriptor that keeps a foreign far end open */
-	uint64_t here;		/* the number of the far end, if on this node; a call may close that end */
-	struct buffer in, out;	/* bytes, or messages */
-	size_t given;		/* bytes of a message that the far end does not have as a whole yet */
+	int near, far;	       /* far: the descriptor that keeps a foreign far end open */
+	uint64_t here;	       /* the number of the far end, if on this node; a call may close that end */
+	struct buffer in, out; /* bytes, or messages */
+	size_t given;	       /* bytes of a message that the far end does not have as a whole yet */
 	bool in_shut, out_told, read_shut;
-	struct request *reading, *writing, *telling, *watching;	/* pending at the far end */
-	struct frame freezing;	/* the call FREEZE, which may be cancelled meanwhile */
-	char path[PATH_MAX];	/* of the state file */
+	struct request *reading, *writing, *telling, *watching; /* pending at the far end */
+	struct frame freezing;					/* the call FREEZE, which may be cancelled meanwhile */
+	char path[PATH_MAX];					/* of the state file */
 };
 
 /* -- bytes ------------------------------------------------------------------------------------ */
@@ -126,10 +126,18 @@ static void want(struct relay *relay, struct request **place, uint8_t operation,
 	request->handle = relay->told.handle;
 	request->whose = relay;
 	request->head = (struct frame){
-		.type = FRAME_CALL, .kind = KIND_FILE, .operation = operation, .value = (uint32_t)value,
-		.flags = is_stream(relay) ? 0 : FLAG_MESSAGES, .owner = relay->here ? own_owner : route ? route->owner : 0,
+		.type = FRAME_CALL,
+		.kind = KIND_FILE,
+		.operation = operation,
+		.value = (uint32_t)value,
+		.flags = is_stream(relay) ? 0 : FLAG_MESSAGES,
+		.owner = relay->here ? own_owner :
+			 route	     ? route->owner :
+				       0,
 		.id = OURS | (relay->end->number & RELAY_MASK) << NUMBER_SHIFT | serial,
-		.end = relay->here ? relay->here : route ? end_of(route, relay->told.handle) : 0,
+		.end = relay->here ? relay->here :
+		       route	   ? end_of(route, relay->told.handle) :
+				     0,
 		.length = (uint32_t)size,
 	};
 	*place = request;
@@ -258,8 +266,7 @@ static bool watches_far(const struct relay *relay)
 {
 	if (is_datagram(relay))
 		return !has(relay, FAR_GONE) && !is_mute(relay);
-	return !has(relay, OUT_SHUT | OUT_BROKEN) &&
-		(!is_stream(relay) || has(relay, FAR_ENDED));
+	return !has(relay, OUT_SHUT | OUT_BROKEN) && (!is_stream(relay) || has(relay, FAR_ENDED));
 }
 
 /* Handles the far end's poll() events. */
@@ -299,14 +306,14 @@ static bool is_deaf(const struct relay *relay)
 static bool is_at_end(const struct relay *relay)
 {
 	return has(relay, FAR_ENDED) && !length_of(&relay->in) &&
-		(relay->saved.type != SOCK_SEQPACKET || poll_messages(relay->near) & MESSAGES_TAKEN);
+	       (relay->saved.type != SOCK_SEQPACKET || poll_messages(relay->near) & MESSAGES_TAKEN);
 }
 
 static void pour_in(struct relay *relay)
 {
 	while (has_some(relay, &relay->in)) {
-		const ssize_t sent = is_stream(relay) ? send_piece(&relay->in, relay->near) :
-							send_message(&relay->in, relay->near);
+		const ssize_t sent =
+			is_stream(relay) ? send_piece(&relay->in, relay->near) : send_message(&relay->in, relay->near);
 
 		if (sent < 0 && is_later())
 			break;
@@ -375,10 +382,8 @@ static bool is_over(const struct relay *relay)
 	/* A datagram peer learns of the close when the relay closes. */
 	if (is_datagram(relay))
 		return (has(relay, NEAR_ENDED) && !length_of(&relay->out)) ||
-			(has(relay, FAR_GONE) && !length_of(&relay->in) &&
-			 has(relay, FAR_ENDED | IN_BROKEN));
-	return (relay->in_shut || has(relay, IN_BROKEN)) &&
-		has(relay, OUT_SHUT | OUT_BROKEN);
+		       (has(relay, FAR_GONE) && !length_of(&relay->in) && has(relay, FAR_ENDED | IN_BROKEN));
+	return (relay->in_shut || has(relay, IN_BROKEN)) && has(relay, OUT_SHUT | OUT_BROKEN);
 }
 
 static bool notify_far(struct relay *relay, int half)
@@ -405,9 +410,8 @@ static void pass_on_ends(struct relay *relay)
 		(void)shutdown(relay->near, SHUT_AS_CLOSED);
 	if (has(relay, IN_BROKEN) && !has(relay, FAR_ENDED) && !relay->read_shut)
 		relay->read_shut = notify_far(relay, is_gone(relay) ? SHUT_AS_CLOSED : SHUT_RD);
-	if (has(relay, NEAR_ENDED) && !is_datagram(relay) &&
-	    !has(relay, OUT_SHUT | OUT_BROKEN) && !length_of(&relay->out) &&
-	    notify_far(relay, SHUT_WR))
+	if (has(relay, NEAR_ENDED) && !is_datagram(relay) && !has(relay, OUT_SHUT | OUT_BROKEN) &&
+	    !length_of(&relay->out) && notify_far(relay, SHUT_WR))
 		relay->saved.flags |= OUT_SHUT;
 }
 
@@ -486,9 +490,8 @@ static bool load(const struct call *call, struct saved_relay *head, struct buffe
 	file = fopen(path, "re");
 	if (!file)
 		return false;
-	whole = fread(head, sizeof(*head), 1, file) == 1 && head->in <= MOST_SAVED &&
-		head->out <= MOST_SAVED && read_bytes(file, in, head->in) &&
-		read_bytes(file, out, head->out);
+	whole = fread(head, sizeof(*head), 1, file) == 1 && head->in <= MOST_SAVED && head->out <= MOST_SAVED &&
+		read_bytes(file, in, head->in) && read_bytes(file, out, head->out);
 	(void)fclose(file);
 	like.saved = *head;
 	return whole && !is_cut(&like, in) && !is_cut(&like, out);
@@ -756,8 +759,7 @@ static void await_relay(struct end *end)
 		events |= POLLMSG;
 	if (!is_stream(relay) && !has(relay, IN_BROKEN) && !relay->in_shut)
 		events |= POLLMSG | MESSAGES_REFUSED;
-	if (relay->saved.type == SOCK_SEQPACKET && has(relay, FAR_ENDED) && !length_of(&relay->in) &&
-	    !relay->in_shut)
+	if (relay->saved.type == SOCK_SEQPACKET && has(relay, FAR_ENDED) && !length_of(&relay->in) && !relay->in_shut)
 		events |= POLLMSG | MESSAGES_TAKEN;
 	/* Without events poll() still reports a close, unless the socket already looks closed. */
 	if (events || (!relay->in_shut && !has(relay, IN_BROKEN)))
@@ -765,5 +767,9 @@ static void await_relay(struct end *end)
 }
 
 const struct kind relay_kind = {
-	.attempt = attempt, .forget = forget, .run = run, .await = await_relay, .has_no_owners = true,
+	.attempt = attempt,
+	.forget = forget,
+	.run = run,
+	.await = await_relay,
+	.has_no_owners = true,
 };

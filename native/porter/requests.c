@@ -187,8 +187,12 @@ void set_route(const struct frame *head)
 		free(route);
 	} else if (head->owner) {
 		const struct route new = {
-			.next = route ? route->next : NULL, .handle = head->id, .end = head->end,
-			.owner = is_peer(head->owner) ? head->owner : 0, .flags = head->flags, .is_told = true,
+			.next = route ? route->next : NULL,
+			.handle = head->id,
+			.end = head->end,
+			.owner = is_peer(head->owner) ? head->owner : 0,
+			.flags = head->flags,
+			.is_told = true,
 		};
 
 		retire(route);

@@ -14,32 +14,32 @@ enum { KIND_SHIFT = 56 };
 struct route {
 	struct route *next;
 	uint64_t handle, end;
-	uint32_t owner;		/* 0: the object awaits an heir, or is lost */
+	uint32_t owner; /* 0: the object awaits an heir, or is lost */
 	uint8_t flags;
-	bool is_told;		/* the current ssid has announced this route */
+	bool is_told; /* the current ssid has announced this route */
 };
 
 enum request_state {
-	REQUEST_DECIDED,	/* ssid decides the request */
-	REQUEST_ASKED,		/* sent to the object's home */
-	REQUEST_WATCHES,	/* the same, and the kernel does not wait for the answer */
-	REQUEST_SYSCALL,	/* the same, for a system call that the kernel holds */
-	REQUEST_RELAY,		/* the same, for the relay `whose` */
-	REQUEST_OURS,		/* the same, for ssid */
+	REQUEST_DECIDED, /* ssid decides the request */
+	REQUEST_ASKED,	 /* sent to the object's home */
+	REQUEST_WATCHES, /* the same, and the kernel does not wait for the answer */
+	REQUEST_SYSCALL, /* the same, for a system call that the kernel holds */
+	REQUEST_RELAY,	 /* the same, for the relay `whose` */
+	REQUEST_OURS,	 /* the same, for ssid */
 };
 
 struct request {
 	struct request *next;
 	enum request_state state;
 	uint64_t unique, handle;
-	uint32_t operation;	/* FUSE_READ and so on */
+	uint32_t operation; /* FUSE_READ and so on */
 	bool cancelled;
 	uint32_t about;		/* enum frame_request */
 	struct frame head;	/* of the call */
-	size_t before, written;	/* bytes written by earlier homes, and so far by the current home */
+	size_t before, written; /* bytes written by earlier homes, and so far by the current home */
 	void *whose;
-	uint64_t *polled;	/* of a watch: the poll handle that the kernel wakes */
-	size_t at, length;	/* where the call's data is in the packet */
+	uint64_t *polled;  /* of a watch: the poll handle that the kernel wakes */
+	size_t at, length; /* where the call's data is in the packet */
 	unsigned char packet[];
 };
 

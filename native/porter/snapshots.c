@@ -8,7 +8,7 @@
 
 #include <limits.h>
 
-#define DIRECTORY "/run/ssi/objects"	/* ssi.node.porter.snapshots reads there */
+#define DIRECTORY "/run/ssi/objects" /* ssi.node.porter.snapshots reads there */
 #define VERSION "/run/ssi/porter.version"
 #define FILLING "/run/ssi/porter.filling"
 
@@ -101,8 +101,12 @@ static bool save_answers(uint8_t kind, uint64_t object)
 {
 	for (const struct call *call = calls; call; call = call->next) {
 		const struct kept_answer answer = {
-			.owner = call->head.owner, .length = (uint32_t)call->length, .id = call->head.id,
-			.end = call->head.end, .result = call->result, .value = call->value,
+			.owner = call->head.owner,
+			.length = (uint32_t)call->length,
+			.id = call->head.id,
+			.end = call->head.end,
+			.result = call->result,
+			.value = call->value,
 			.operation = call->head.operation,
 		};
 
@@ -200,8 +204,12 @@ void restore_object(struct call *call)
 void report_removal(const struct call *call)
 {
 	const struct frame head = {
-		.type = FRAME_REMOVED, .kind = call->head.kind, .owner = call->head.owner, .end = call->object,
-		.value = call->value, .size = call->remover,
+		.type = FRAME_REMOVED,
+		.kind = call->head.kind,
+		.owner = call->head.owner,
+		.end = call->object,
+		.value = call->value,
+		.size = call->remover,
 	};
 
 	notify_daemon(&head, NULL);
@@ -233,7 +241,8 @@ static bool settle(uint8_t kind, uint64_t object)
 
 	for (struct call *call = calls; call; call = call->next)
 		for (int waited = 0; waited < SETTLE_MS && is_about(call, kind, object) && call->state == CALL_WAITS &&
-		     (call->worker || (call->end && call->end->holder)) && !is_asleep(call); waited += HEAR_MS) {
+				     (call->worker || (call->end && call->end->holder)) && !is_asleep(call);
+		     waited += HEAR_MS) {
 			struct pollfd poller = { .fd = call->worker ? call->fd : call->end->fd, .events = POLLIN };
 
 			if (poll(&poller, 1, HEAR_MS) <= 0)

@@ -17,27 +17,27 @@
 #include <sys/syscall.h>
 
 #define HELD "/run/ssi/calls"
-#define UNDOERS "/run/ssi/undo"		/* ssi.node.objects.ipc.undoers reads there */
-#define IS_SIGNALLED 0x40082105		/* image/kernel/patches/seccomp-tell-signals.patch */
+#define UNDOERS "/run/ssi/undo" /* ssi.node.objects.ipc.undoers reads there */
+#define IS_SIGNALLED 0x40082105 /* image/kernel/patches/seccomp-tell-signals.patch */
 
 enum {
-	SLOTS = 1024,			/* so many calls may be under way; more wait in the kernel */
+	SLOTS = 1024, /* so many calls may be under way; more wait in the kernel */
 	AGAIN_MS = 20,
-	MOST_OPERATIONS = 500,		/* SEMOPM */
+	MOST_OPERATIONS = 500, /* SEMOPM */
 	MOST_TEXT = 32 * 1024,
 	MOST_SEMAPHORES = 16000,
 	MOST_STATUS = 4096,
-	MOST_GIVEN = MOST_TEXT + 4096,	/* bytes of a call's data */
-	ERESTARTNOHAND = 514,		/* the call restarts unless a handler runs; only for a
-					 * caller with a pending signal */
+	MOST_GIVEN = MOST_TEXT + 4096, /* bytes of a call's data */
+	ERESTARTNOHAND = 514,	       /* the call restarts unless a handler runs; only for a
+					* caller with a pending signal */
 };
 
 /* A call's input for the object's home, and the address for the answer. */
 struct parsed {
 	struct frame head;
-	uint64_t from, to;	/* addresses in the caller's memory */
+	uint64_t from, to; /* addresses in the caller's memory */
 	size_t length;
-	bool is_less_good;	/* `length` is only an upper limit */
+	bool is_less_good; /* `length` is only an upper limit */
 };
 
 static int listener = -1, signals = -1;
@@ -70,7 +70,10 @@ static bool still_waits(uint64_t id)
 static void respond(uint64_t id, int64_t result, uint32_t flags)
 {
 	struct seccomp_notif_resp response = {
-		.id = id, .val = result < 0 ? 0 : result, .error = result < 0 ? (int32_t)result : 0, .flags = flags,
+		.id = id,
+		.val = result < 0 ? 0 : result,
+		.error = result < 0 ? (int32_t)result : 0,
+		.flags = flags,
 	};
 
 	/* The ioctl fails if the caller has been killed. */
@@ -302,15 +305,12 @@ static int64_t parse_control(const struct seccomp_notif *call, struct parsed *pa
 
 static const struct deed {
 	int number;
-	enum frame_ipc kind;	/* of the object */
+	enum frame_ipc kind; /* of the object */
 	int64_t (*read)(const struct seccomp_notif *call, struct parsed *parsed);
 } deeds[] = {
-	{ SYS_semop, IPC_SEMAPHORES, parse_semop },
-	{ SYS_semtimedop, IPC_SEMAPHORES, parse_semop },
-	{ SYS_semctl, IPC_SEMAPHORES, parse_control },
-	{ SYS_msgsnd, IPC_QUEUE, parse_msgsnd },
-	{ SYS_msgrcv, IPC_QUEUE, parse_msgrcv },
-	{ SYS_msgctl, IPC_QUEUE, parse_control },
+	{ SYS_semop, IPC_SEMAPHORES, parse_semop },    { SYS_semtimedop, IPC_SEMAPHORES, parse_semop },
+	{ SYS_semctl, IPC_SEMAPHORES, parse_control }, { SYS_msgsnd, IPC_QUEUE, parse_msgsnd },
+	{ SYS_msgrcv, IPC_QUEUE, parse_msgrcv },       { SYS_msgctl, IPC_QUEUE, parse_control },
 	{ SYS_shmctl, IPC_MEMORY, parse_control },
 };
 

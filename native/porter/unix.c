@@ -20,19 +20,19 @@
 #include <sys/un.h>
 #include <sys/wait.h>
 
-#define SIOCUNIXPID (0x89E0 + 1)	/* image/kernel/patches/unix-elsewhere.patch */
-#define SIOCUNIXFILES (0x89E0 + 2)	/* image/kernel/patches/unix-forwarder.patch */
-#define SIOCUNIXNAME (0x89E0 + 3)	/* image/kernel/patches/unix-elsewhere.patch */
+#define SIOCUNIXPID (0x89E0 + 1)   /* image/kernel/patches/unix-elsewhere.patch */
+#define SIOCUNIXFILES (0x89E0 + 2) /* image/kernel/patches/unix-forwarder.patch */
+#define SIOCUNIXNAME (0x89E0 + 3)  /* image/kernel/patches/unix-elsewhere.patch */
 
 enum {
 	MOST_GROUPS = 1024,
 	OF_CONNECT = sizeof(struct file_name) + sizeof(struct unix_bound),
 	TICK_MS = 5000,
-	MOST_TICKS = 60,		/* for which a proxy waits for a living client */
-	NUMBER_BITS = 47,		/* of the unguessable number of a link's first stream */
+	MOST_TICKS = 60,  /* for which a proxy waits for a living client */
+	NUMBER_BITS = 47, /* of the unguessable number of a link's first stream */
 };
 
-static int64_t looks_at_ms;	/* when links are to be looked after; 0: never */
+static int64_t looks_at_ms; /* when links are to be looked after; 0: never */
 
 /* -- links ------------------------------------------------------------------------------------ */
 
@@ -47,7 +47,9 @@ struct link *next_link(const struct link *before)
 static void report_link(const struct link *link, enum frame_type type)
 {
 	const struct frame head = {
-		.type = (uint8_t)type, .kind = KIND_SOCKET, .owner = link->owner,
+		.type = (uint8_t)type,
+		.kind = KIND_SOCKET,
+		.owner = link->owner,
 		.end = link->end->number,
 	};
 
@@ -78,8 +80,14 @@ static void forget(struct end *end)
 static struct link *add_link(const struct call *call, uint32_t type, enum link_state state, int local)
 {
 	const struct link like = {
-		.role = call->head.value, .owner = call->head.owner, .type = type, .state = state,
-		.local = local, .line = -1, .process = -1, .first = make_number(NUMBER_BITS),
+		.role = call->head.value,
+		.owner = call->head.owner,
+		.type = type,
+		.state = state,
+		.local = local,
+		.line = -1,
+		.process = -1,
+		.first = make_number(NUMBER_BITS),
 	};
 	struct link *link = copy_of(&like, sizeof(like));
 
@@ -116,7 +124,8 @@ static void take_line(struct link *link)
 static void set_pid(int fd, pid_t pid)
 {
 	struct clone_args args = {
-		.set_tid = (uint64_t)(uintptr_t)&pid, .set_tid_size = 1,
+		.set_tid = (uint64_t)(uintptr_t)&pid,
+		.set_tid_size = 1,
 	};
 	pid_t child;
 
@@ -166,7 +175,8 @@ static int connect_as(const struct unix_connect *options, const unsigned char *d
 	if (options->flags & UNIX_NONBLOCK)
 		(void)fcntl(fd, F_SETFL, O_RDWR | O_NONBLOCK);
 	(void)snprintf(address.sun_path, sizeof(address.sun_path), "/proc/self/fd/%d", found);
-	if (setgroups(options->groups, (const void *)(data + OF_CONNECT)) || setresgid(options->gid, options->gid, options->gid) ||
+	if (setgroups(options->groups, (const void *)(data + OF_CONNECT)) ||
+	    setresgid(options->gid, options->gid, options->gid) ||
 	    setresuid(options->uid, options->uid, options->uid) ||
 	    connect(fd, (const struct sockaddr *)&address, sizeof(address)))
 		return -1;
@@ -225,7 +235,9 @@ static int bind_as(const struct unix_connect *options, const unsigned char *grou
 
 	if (options->type == SOCK_DGRAM)
 		return setsockopt(fd, SOL_SOCKET, SO_PASSCRED, &told, sizeof(told)) ||
-			bind(fd, (const struct sockaddr *)&address, size) ? errno : 0;
+				       bind(fd, (const struct sockaddr *)&address, size) ?
+			       errno :
+			       0;
 	if (setgroups(options->groups, (const void *)groups) || setegid(options->gid) || seteuid(options->uid) ||
 	    bind(fd, (const struct sockaddr *)&address, size) || listen(fd, 1))
 		return errno;
@@ -315,8 +327,7 @@ void check_links(void)
 int take_told(uint32_t owner, uint64_t number)
 {
 	for (struct link *link = next_link(NULL); link; link = next_link(link))
-		if (link->owner == owner && number >= link->first &&
-		    number - link->first < count_files(&link->held)) {
+		if (link->owner == owner && number >= link->first && number - link->first < count_files(&link->held)) {
 			int *place = (int *)(void *)(link->held.data + link->held.begin) + (number - link->first);
 			const int fd = *place;
 
@@ -448,6 +459,11 @@ static void await_link(struct end *end)
 }
 
 const struct kind socket_kind = {
-	.attempt = attempt, .take = take, .forget = forget, .tidy = lose_others, .run = run, .await = await_link,
+	.attempt = attempt,
+	.take = take,
+	.forget = forget,
+	.tidy = lose_others,
+	.run = run,
+	.await = await_link,
 	.has_no_owners = true,
 };

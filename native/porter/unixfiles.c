@@ -15,7 +15,7 @@
 
 enum {
 	UNLINKED = 12,		/* a handle's type: image/kernel/patches/gfs2-open-unlinked.patch */
-	ROOT_KIND = 0x01161970,	/* GFS2, to statfs() */
+	ROOT_KIND = 0x01161970, /* GFS2, to statfs() */
 	FUSE = 0x81,		/* types of handles that FUSE gives: FILEID_INO64_GEN, */
 	FUSE_PARENT = 0x82,	/* ..._PARENT */
 };

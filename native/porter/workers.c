@@ -13,8 +13,8 @@
 #include <sys/syscall.h>
 
 enum {
-	MOST_QUEUED = 8 * 1024 * 1024,	/* bytes that a holder has not read yet */
-	GIVEN = 1,	/* a descriptor of a child */
+	MOST_QUEUED = 8 * 1024 * 1024, /* bytes that a holder has not read yet */
+	GIVEN = 1,		       /* a descriptor of a child */
 };
 
 bool is_holder;
@@ -101,7 +101,10 @@ void begin_worker(struct call *call, worker_act *act, int fd)
 	if (!child) {
 		const struct outcome done = act(call, GIVEN, true);
 		const struct frame head = {
-			.length = (uint32_t)done.length, .type = FRAME_ANSWER, .value = done.value, .result = done.result,
+			.length = (uint32_t)done.length,
+			.type = FRAME_ANSWER,
+			.value = done.value,
+			.result = done.result,
 		};
 
 		(void)send_packet(TO_PORTER, &head, done.data, done.length, done.fd > 0 ? done.fd : -1);
@@ -118,8 +121,11 @@ void begin_worker(struct call *call, worker_act *act, int fd)
 	wait_for(call, line, POLLHUP);
 	if (is_holder) {
 		const struct frame head = {
-			.type = FRAME_PART, .kind = call->head.kind, .owner = call->head.owner,
-			.id = call->head.id, .result = call->worker,
+			.type = FRAME_PART,
+			.kind = call->head.kind,
+			.owner = call->head.owner,
+			.id = call->head.id,
+			.result = call->worker,
 		};
 
 		notify_daemon(&head, NULL);

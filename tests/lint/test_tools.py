@@ -17,18 +17,6 @@ SOURCE = [name for name in PYTHON if name != "tests"]
 IMPORTED = "src", "tests", "examples", "examples/etcd"
 C_FILES = sorted(NATIVE.glob("**/*.[ch]"))
 
-UNFORMATTED = """
-    bin/checkpoint.c bin/command.c bin/ghost.h bin/onnode.c bin/restart.c criu/homecoming.c
-    criu/libnet.c criu/move.h criu/pager.c criu/pages.h criu/plugin.c criu/preload.c
-    launcher/launcher.c launcher/launcher.h lib/levelled.c libssi/libssi.c libssi/ssi.h
-    porter/callers.c porter/calls.c porter/calls.h porter/carried.c porter/channel.c
-    porter/descriptors.c porter/fifo.c porter/file.c porter/frame.h porter/ipc.c porter/links.h
-    porter/loop.c porter/peers.c porter/porter.h porter/queues.c
-    porter/ramfiles.c porter/relays.c porter/requests.c porter/requests.h porter/snapshots.c
-    porter/syscalls.c porter/unix.c porter/unix.h porter/unixfiles.c porter/workers.c
-"""
-"""Older files of native/ that clang-format does not check. This list only shrinks."""
-
 
 def test_ruff_finds_nothing() -> None:
     check_tool("ruff", "check", "--quiet", *PYTHON)
@@ -66,9 +54,7 @@ def test_codespell_finds_nothing() -> None:
 
 
 def test_clang_format_would_change_nothing() -> None:
-    exempt = {NATIVE / name for name in UNFORMATTED.split()}
-    assert exempt <= set(C_FILES)
-    checked = {*C_FILES, *TOP.glob("tests/support/*.c")} - exempt
+    checked = {*C_FILES, *TOP.glob("tests/support/*.c")}
     check_tool("clang-format", "--dry-run", "--Werror", *sorted(map(str, checked)))
 
 
