@@ -29,7 +29,7 @@ from ssi.host.disk import copy_disk, is_root_image
 from ssi.host.paths import cache_dir
 from ssi.host.project import Project
 from ssi.host.proxies import PROLOGUE, read_proxies
-from ssi.host.scripts import read_script
+from ssi.host.scripts import read_script_beside
 
 KEPT, IN_USE_S = 5, 3600
 """The cache keeps so many roots, and all that were used within this time."""
@@ -62,10 +62,10 @@ def _set_up(place: ClusterPlace, project: Project, audience: Audience) -> None:
     if script := project.setup:
         audience.tell("preparing the root: running the set-up script")
         script = script if script.startswith("#!") else f"#!/bin/sh -e\n{script}"
-        argv = ["sh", "-ec", PROLOGUE + read_script(__file__, "set-up.sh")]
+        argv = ["sh", "-ec", PROLOGUE + read_script_beside(__file__, "set-up.sh")]
         job = start_job(place.control, 1, argv, proxies.environment)
         finish_job(job, os.fsencode(script))
-    argv = ["sh", "-c", read_script(__file__, "shrink.sh"), "sh", BIN]
+    argv = ["sh", "-c", read_script_beside(__file__, "shrink.sh"), "sh", BIN]
     finish_job(start_job(place.control, 1, argv), timeout=COMMAND_S)
 
 

@@ -39,7 +39,7 @@ from ssi.host.far.placement import parse_hosts, place_nodes
 from ssi.host.net.published import parse_published
 from ssi.host.paths import IS_PACKAGE, SHIPPED
 from ssi.host.project import NAME
-from ssi.host.scripts import read_script
+from ssi.host.scripts import read_script_beside
 from ssi.host.volume import check_volumes, parse_volume
 
 SERVICES_S = 600
@@ -196,7 +196,7 @@ def _prepare(request: StartRequest, settings: StartSettings, audience: Audience)
 def _wait_services(place: ClusterPlace, node: int, audience: Audience) -> bool:
     """Wait until the services have started; show those that have failed, and return False."""
     manner = Manner(input=False, timeout_s=SERVICES_S, remarks=audience.remarks)
-    argv = ["sh", "-c", read_script(__file__, "wait-services.sh")]
+    argv = ["sh", "-c", read_script_beside(__file__, "wait-services.sh")]
     return not run_command(place, node, argv, manner)
 
 
