@@ -35,8 +35,18 @@ MOST_PENDING = 16
 # Layout and numbers as in native/switch/switch.c: struct request, struct report, struct counters.
 _REQUEST = struct.Struct("=8I")
 _REPORT = struct.Struct("=4I8Q")
-_ATTACH, _DETACH, _STATS, _CLEAR, _GROUP, _LINK, _COMMIT, _DIRECT, _PUBLISH, _SOURCE = range(1, 11)
-_SEND, _ROUTE = 11, 12
+_ATTACH = 1
+_DETACH = 2
+_STATS = 3
+_CLEAR = 4
+_GROUP = 5
+_LINK = 6
+_COMMIT = 7
+_DIRECT = 8
+_PUBLISH = 9
+_SOURCE = 10
+_SEND = 11
+_ROUTE = 12
 _CLOSED = 2
 _MAPPED = bytes(10) + b"\xff\xff"
 

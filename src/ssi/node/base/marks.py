@@ -17,7 +17,10 @@ from ssi.common.wire import Value
 MAX_LINEAGE = (1 << 36) - 1
 
 # The bits of the limit, which counts microseconds: at least 73,000 years.
-_MARKED, _FLOATS, _SERVICE, _SESSIONS = 1 << 61, 1 << 60, 1 << 59, 1 << 51
+_MARKED = 1 << 61
+_FLOATS = 1 << 60
+_SERVICE = 1 << 59
+_SESSIONS = 1 << 51
 _OWN_RUN = 1 << 50
 _NODE_AT, _NODE_MASK = 52, 0x7F
 

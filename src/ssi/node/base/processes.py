@@ -20,8 +20,18 @@ HZ = 100
 """Ticks in a second, as the kernel tells them."""
 
 # Fields of /proc/PID/stat behind the name.
-STATE, PARENT, GROUP, SESSION, FLAGS = 0, 1, 2, 3, 6
-_USER, _SYSTEM, NICE, THREADS, START, PAGES, EXIT_CODE = 11, 12, 16, 17, 19, 21, 49
+STATE = 0
+PARENT = 1
+GROUP = 2
+SESSION = 3
+FLAGS = 6
+_USER = 11
+_SYSTEM = 12
+NICE = 16
+THREADS = 17
+START = 19
+PAGES = 21
+EXIT_CODE = 49
 
 _PF_EXITING = 0x4
 PF_FORKNOEXEC = 0x40

@@ -69,7 +69,12 @@ def _read_saved() -> Snapshot | None:
 
 
 class Cluster:
-    """The cluster's state as this node knows it."""
+    """The cluster's state as this node knows it.
+
+    All members apply the same operations in the same order, so a proposal changes nothing until
+    corosync has delivered it. A proposal stays outstanding, and may be sent again, until this node
+    has applied it; its run and number keep the members from applying it twice.
+    """
 
     def __init__(self, node: int, boot: str, members: Members, host: HostLine) -> None:
         self.node = node

@@ -53,7 +53,11 @@ class ServedEnd(Record):
 
 
 class Porter:
-    """Sends orders to the porter and receives its frames."""
+    """Sends orders to the porter and receives its frames.
+
+    Either side may be killed at any time. A new ssid learns the porter's objects from its report,
+    and a new porter gets the standing orders again.
+    """
 
     def __init__(self, cluster: Cluster, ics: Ics) -> None:
         self._cluster = cluster

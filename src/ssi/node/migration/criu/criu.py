@@ -34,7 +34,10 @@ without these libraries."""
 ENTER = "/run/ssi/enter"
 """The tool that runs a program in another mount namespace, copied from the root into memory. The
 copy never waits for the root, and starts in a third of nsenter's time."""
-VARIABLE, PLACE, LINE, PAGES = "SSI_MOVE", "SSI_PLACE", "SSI_LINE", "SSI_PAGES"
+VARIABLE = "SSI_MOVE"
+PLACE = "SSI_PLACE"
+LINE = "SSI_LINE"
+PAGES = "SSI_PAGES"
 FOLLOWING = "following"
 """Beside the images: pages of which CRIU knows nothing, addresses and numbers of pages in pairs
 (native/criu/preload.c)."""

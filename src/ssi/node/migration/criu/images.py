@@ -17,7 +17,10 @@ from ssi.node.base.smallfiles import read_bytes, write_bytes
 
 _WORD = struct.Struct("=I")
 
-VARINT, FIXED64, BYTES, FIXED32 = 0, 1, 2, 5
+VARINT = 0
+FIXED64 = 1
+BYTES = 2
+FIXED32 = 5
 
 COMMON_MAGIC = 0x54564319
 """The first word of an image; the second word gives the kind of image."""

@@ -32,7 +32,10 @@ _LIMITS, _SOFT, _HARD = 8, 1, 2
 _UNLIMITED = 2**64 - 1
 _FIRST_REAL_TIME = 32
 
-FILE_TYPE, FILE_ID, REGULAR, EXTERNAL = 1, 2, 3, 15
+FILE_TYPE = 1
+FILE_ID = 2
+REGULAR = 3
+EXTERNAL = 15
 NAME, SIZE = 6, 8
 """Fields of a regular file."""
 _INET, _PORT = 4, 7

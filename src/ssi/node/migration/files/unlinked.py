@@ -36,7 +36,10 @@ _REMAPS = "remap-fpath.img"
 _REMAP_OF, _REMAP_BY, _REMAP_TYPE = 1, 2, 3
 _LINKED, _GHOST = 0, 1
 _PROGRAM, _MAPPINGS = 12, 14
-_BEGIN, _END, _MAPPED, _STATUS = 1, 2, 4, 7
+_BEGIN = 1
+_END = 2
+_MAPPED = 4
+_STATUS = 7
 _OF_FILE = 1 << 6 | 1 << 7
 """In the status of a mapping."""
 _UNLINKED = re.compile(r"\S+ \S+ \S+ \S+ (\d+) +(/.*) \(deleted\)")

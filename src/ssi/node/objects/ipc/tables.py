@@ -18,7 +18,12 @@ TABLES = ("sysvipc/msg", "sysvipc/sem", "sysvipc/shm")
 SILENT_S = 2.0
 
 MEMORY = "sysvipc/shm"
-SHMID, CPID, LPID, NATTCH, ATIME, DTIME = 1, 4, 5, 6, 11, 12
+SHMID = 1
+CPID = 4
+LPID = 5
+NATTCH = 6
+ATIME = 11
+DTIME = 12
 WIDTHS = (10, 10, 5, 21, 5, 5, 6, 5, 5, 5, 5, 10, 10, 10, 21, 21)
 """The column widths of the shared memory table."""
 

@@ -18,7 +18,10 @@ from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.runs import Active, Order, Verb
 from ssi.node.services.engine.rules import ExecLine, Rules
 
-SUCCESS, SKIPPED, TIMEOUT, WATCHDOG = "success", "exec-condition", "timeout", "watchdog"
+SUCCESS = "success"
+SKIPPED = "exec-condition"
+TIMEOUT = "timeout"
+WATCHDOG = "watchdog"
 
 NOT_STARTED = {SKIPPED, "dependency", "assert"}
 """After these results the service is inactive, and has not failed."""
