@@ -36,6 +36,22 @@ def test_an_elapse_starts_its_service_once_whenever_the_timer_is_interrupted(fau
 
 
 @simulated
+async def test_a_job_that_has_ended_on_the_timers_crashed_node_is_not_repeated(world):
+    start_timer(world, "OnActiveSec=200")
+    await world.settle()
+    await world.changes.wait_for(lambda: "tick.service" in world.state.units.orders)
+    owing = world.times["tick.timer"]
+    await world.settle()
+    await world.kill_ssid(1)
+    # The root was slower than the job: the timer's later writes have not reached it.
+    world.times["tick.timer"] = owing
+    await world.crash(1)
+    await world.settle(500)
+    assert owing.owed
+    assert world.list_starts("tick") == [1]
+
+
+@simulated
 async def test_a_timer_keeps_its_times_through_a_second_start_and_a_failover(world):
     start_timer(world, "OnActiveSec=250", "OnUnitActiveSec=200")
     await world.settle()

@@ -50,11 +50,15 @@ class Units(Record):
     """The runlevels of each unit that a boot starts."""
     orders: Mapping[str, Order] = dataclasses.field(default_factory=dict)
     serial: Natural = BY_BOOT
+    lapsed: Mapping[str, Natural] = dataclasses.field(default_factory=dict)
+    """The serial number of each unit's last lapsed order, for the latest MAX_UNITS units."""
 
     def after_end(self, run: Run) -> Units:
         """A job that has ended by itself, as a timer's, must not run again on the next node."""
         orders = dict(self.orders)
         order = orders.pop(run.name, None)
         if run.wanted and run.name not in self.enabled and order and order.serial == run.serial:
-            return dataclasses.replace(self, orders=orders)
+            others = (pair for pair in self.lapsed.items() if pair[0] != run.name)
+            lapsed = [*others, (run.name, run.serial)][-MAX_UNITS:]
+            return dataclasses.replace(self, orders=orders, lapsed=dict(lapsed))
         return self

@@ -85,9 +85,10 @@ async def _elapse(runner: UnitRunner, cluster: Cluster, times: Times) -> None:
     """Order the owed start, unless a killed ssid or a dead node has given that order."""
     service = runner.run.unit.triggered
     state = cluster.state
-    # The order lapses when the service ends; its run still has the number.
+    # The order lapses when the service ends, and the run when its node does.
     traces = state.units.orders.get(service), *state.runs.select(state.view, Kind.UNIT, service)
-    if not any(one and one.serial >= times.owed for one in traces):
+    has_ended = state.units.lapsed.get(service, 0) >= times.owed
+    if not has_ended and not any(one and one.serial >= times.owed for one in traces):
         await _start(runner, cluster, service)
     await runner.workplace.write_stamp(runner.name, times.elapsed)
 
