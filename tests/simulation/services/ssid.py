@@ -320,6 +320,7 @@ class Mailbox:
 
     async def collect(self, **_):
         async with self._in_order:
+            await asyncio.sleep(self._world.forward_s)
             while self._notices:
                 await self._take(self._notices[0])
                 del self._notices[0]

@@ -168,3 +168,13 @@ async def test_a_notice_in_time_counts_although_ssid_returns_after_the_deadline(
     await world.restart_ssid(1)
     await world.settle()
     assert world.list_nodes("one") == [1]
+
+
+@simulated
+async def test_a_start_times_out_while_a_notice_waits_for_another_node(world):
+    world.write_unit("one", "Type=notify", "ExecStart=serve one", "TimeoutStartSec=150")
+    world.order(Verb.START, "one")
+    world.forward_s = 1000
+    for nodes in [1], []:
+        await world.settle()
+        assert world.list_nodes("one") == nodes

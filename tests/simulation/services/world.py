@@ -66,6 +66,8 @@ class World:
         """How much longer than usual a launcher takes to answer a start."""
         self.can_search = True
         """Whether the nodes can look for a lineage's processes."""
+        self.forward_s = 0
+        """How long notices wait behind one that is for another node's ssid."""
         self.processes = Processes(self.delay, self.failures)
         self.closing = contextlib.ExitStack()
         self._boots, self._tasks = itertools.count(1), []

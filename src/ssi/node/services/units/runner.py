@@ -12,6 +12,7 @@ import signal
 from collections.abc import Callable
 
 from ssi.common.errors import SsiError
+from ssi.node.base.waiting import wait_at_most
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import ServiceProcess
 from ssi.node.services.engine import lifecycle
@@ -29,6 +30,9 @@ from ssi.node.services.units.unit import make_rules
 from ssi.node.services.units.workplace import Workplace
 
 logger = logging.getLogger(__name__)
+
+CATCH_UP_S = 10.0
+"""A timeout waits this long for this node's notices: one may be for a node whose ssid is away."""
 
 STRAYS_S = 30.0
 AT_REST = {*UP, *DOWN, Phase.AUTO_RESTART}
@@ -69,9 +73,8 @@ class UnitRunner(UnitStanding):
         await self.follower.watch()
 
     async def _catch_up(self) -> None:
-        # Only on this node: a timeout must not wait for another node's ssid.
         if self.run.unit.notifies and self.status.main:
-            await self._notices.collect(everywhere=False)
+            await wait_at_most(CATCH_UP_S, self._notices.collect(everywhere=False))
 
     async def _wait_alarm(self) -> None:
         if (alarm := self.status.alarm) is not None:
