@@ -7,6 +7,7 @@ All nodes see the reports in one order, so of two nodes that want a service, one
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
@@ -54,8 +55,8 @@ def _choose_node(vacancy: Vacancy, ready: Collection[int], held: Mapping[str, in
         return shared[0] if shared[0] in nodes else None
     if preferred := [node for node in vacancy.preferred if node in nodes]:
         return preferred[0]
-    taken = list(held.values())
-    return min(nodes, key=lambda node: (taken.count(node), node), default=None)
+    taken = Counter(held.values())
+    return min(nodes, key=lambda node: (taken[node], node), default=None)
 
 
 def list_steps(state: State, demand: Demand, now: float) -> list[Operation[Any]]:
