@@ -22,8 +22,6 @@ from functools import partial
 from importlib.util import cache_from_source
 from pathlib import Path
 
-import zstandard
-
 from ssi.common import wire
 from ssi.common.calling import call
 from ssi.common.errors import BuildError, UsageError
@@ -260,6 +258,8 @@ def make_ramdisk_of_this_system(target: Path, kernel: str | None) -> int:
 
     The ramdisk records the version `kernel`, if given.
     """
+    import zstandard  # noqa: PLC0415 - a user's pytest loads this module, and may lack the library
+
     if kernel is not None:
         check_kernel_version(kernel)
     builder = RamdiskBuilder(Manifest.from_toml(read_text(MANIFEST)))

@@ -20,8 +20,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, Any, Self
 
-import zstandard
-
 from ssi.common.errors import BuildError
 from ssi.host.build.imports.tree import TreeFile
 
@@ -29,15 +27,34 @@ CHUNK = 1 << 16
 XATTR = "SCHILY.xattr."
 OF_KERNEL = "dev", "proc", "sys"
 
+
+class _ZstdReader:
+    """Decompresses a stream; damage is a ValueError."""
+
+    def __init__(self, raw: IO[bytes]) -> None:
+        try:
+            import zstandard  # noqa: PLC0415 - a user's pytest may lack the library
+        except ModuleNotFoundError as error:
+            raise BuildError(
+                "this Python cannot read a zstd archive", hint="pip install zstandard"
+            ) from error
+        self._reader = zstandard.ZstdDecompressor().stream_reader(raw, read_across_frames=True)
+        self._damage = zstandard.ZstdError
+
+    def read(self, size: int) -> bytes:
+        try:
+            return self._reader.read(size)
+        except self._damage as error:
+            raise ValueError(error) from error
+
+
 _UNPACKERS: dict[bytes, Callable[[Any], Any]] = {
     b"\x1f\x8b": gzip.open,
     b"BZh": bz2.open,
     b"\xfd7zXZ": lzma.open,
-    b"\x28\xb5\x2f\xfd": lambda raw: zstandard.ZstdDecompressor().stream_reader(
-        raw, read_across_frames=True
-    ),
+    b"\x28\xb5\x2f\xfd": _ZstdReader,
 }
-_DAMAGE = tarfile.TarError, EOFError, zlib.error, lzma.LZMAError, zstandard.ZstdError, ValueError
+_DAMAGE = tarfile.TarError, EOFError, zlib.error, lzma.LZMAError, ValueError
 
 
 class DigestedStream(io.RawIOBase):
