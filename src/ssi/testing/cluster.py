@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
-from ssi.common.errors import NodeLost, UsageError
+from ssi.common.errors import NodeLost, TimedOut, UsageError
 from ssi.common.logline import now_us, render_time
 from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.adding import add_nodes
@@ -146,8 +146,11 @@ class Cluster:
     def _discard(self) -> None:
         from ssi.host.cluster.client import leftovers  # noqa: PLC0415 - as above
 
-        with self._calling("clean"):
-            leftovers.discard_cluster(self._place)
+        try:
+            with self._calling("clean"):
+                leftovers.discard_cluster(self._place)
+        except TimedOut as error:
+            raise TimeoutError(str(error)) from None
 
     def keep(self) -> None:
         """Let the cluster and its jobs run on after the block and after this process."""

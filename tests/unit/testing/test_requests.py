@@ -11,7 +11,7 @@ import threading
 import pytest
 
 from ssi.common import packets, wire
-from ssi.common.errors import Busy, UsageError
+from ssi.common.errors import Busy, TimedOut, UsageError
 from ssi.common.packets import Kind
 from ssi.host.cluster.faults import parse_fault
 from ssi.host.cluster.requests import Fault
@@ -181,6 +181,15 @@ def test_a_stopped_cluster_refuses_and_leaves_nothing(scripted, monkeypatch, tmp
     assert not cluster.directory.exists()
     with pytest.raises(NodeLost, match="only inside its `with` block"):
         cluster.node(1).run("true")
+
+
+def test_a_late_end_raises_what_each_wait_raises(scripted):
+    scripted.place.lock.touch()
+    scripted.refuse("discard", TimedOut("cluster 10001 does not end"))
+    cluster = Started()
+    cluster.running = []  # it stays listed, which other tests must not see
+    with pytest.raises(TimeoutError, match="cluster 10001 does not end"), cluster:
+        pass
 
 
 @pytest.mark.usefixtures("empty_home")
