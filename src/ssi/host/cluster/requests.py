@@ -2,6 +2,7 @@
 """The requests on the supervisor's socket, and the messages of a console session.
 
 A new `ssi` may meet an older supervisor: kinds and field names stay, and a new field has a default.
+A request whose meaning changes gets a new kind, which an older supervisor refuses.
 """
 
 from __future__ import annotations
