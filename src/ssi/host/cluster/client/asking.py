@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self, TextIO
 
 from ssi.common import wire
-from ssi.common.errors import NodeLost, SsiError, TimedOut
+from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut
 from ssi.common.wire import Message
 from ssi.host.cluster.connection import open_control
 from ssi.host.cluster.remarks import BootProgress, Remark
@@ -71,7 +71,12 @@ def encode_request(request: ControlRequest, remarks: TextIO) -> bytes:
 
 def _interpret(request: Answered[A], message: Message, remarks: TextIO) -> A | None:
     """Return the answer if `message` is that; raise an error, and write a remark."""
-    wire.raise_error(message)
+    try:
+        wire.raise_error(message)
+    except ProtocolError as error:
+        if str(error) == f"unknown request {request.KIND!r}":
+            error.hint = "an older version has started the cluster: `ssi stop` it, and start again"
+        raise
     if message.get("is") == "done":
         return request.load_answer(message)
     if remark := Remark.match(message):

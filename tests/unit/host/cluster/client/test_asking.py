@@ -11,7 +11,7 @@ from ssi.common.errors import Busy, NodeLost, ProtocolError, SsiError, TimedOut
 from ssi.host.cluster.answers import NodesBooted
 from ssi.host.cluster.client import asking
 from ssi.host.cluster.connection import open_control
-from ssi.host.cluster.requests import Add, AddOn, GetStatus
+from ssi.host.cluster.requests import Add, AddOn, Fault, GetStatus
 from support.scripted import make_row
 
 UP = {"is": "phase", "node": 3, "phase": "ready"}
@@ -117,3 +117,10 @@ def test_a_state_directory_too_deep_for_a_socket(scripted, empty_home):
     (deep := empty_home / ("deep" * 40)).symlink_to(scripted.place.state)
     with asking.Conversation(open_control(deep / "run/control")) as conversation:
         assert conversation.ask(GetStatus()).running == [1, 2]
+
+
+def test_an_older_supervisor_lacks_a_request(scripted, ask):
+    scripted.refuse("change-faults", ProtocolError("unknown request 'change-faults'"))
+    with pytest.raises(ProtocolError, match="unknown request 'change-faults'") as caught:
+        ask(Fault([]))
+    assert "`ssi stop`" in str(caught.value.hint)
