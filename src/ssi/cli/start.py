@@ -25,7 +25,7 @@ def _building() -> AbstractContextManager[Report]:
     return building()
 
 
-USER = Audience(building=_building)
+USER = Audience(progress=_building)
 
 
 def print_started(started: StartedCluster, *, as_json: bool) -> None:

@@ -12,8 +12,14 @@ from ssi.common.wire import Value
 from ssi.host.build.options import Report
 
 
-def _build_silently() -> contextlib.AbstractContextManager[Report]:
-    return contextlib.nullcontext(Report())
+class _Notes(Report):
+    """Passes a build's notes on, without its progress."""
+
+    def __init__(self, tell: Callable[[str], None]) -> None:
+        self._tell = tell
+
+    def note(self, text: str) -> None:
+        self._tell(text)
 
 
 class Audience(Value):
@@ -21,8 +27,12 @@ class Audience(Value):
 
     remarks: TextIO | None = None
     """None for a caller that owns the process and its standard error; see remote.Manner."""
-    building: Callable[[], contextlib.AbstractContextManager[Report]] = _build_silently
+    progress: Callable[[], contextlib.AbstractContextManager[Report]] | None = None
     """Shows a build's progress during a block."""
+
+    def building(self) -> contextlib.AbstractContextManager[Report]:
+        """Report a build during a block. Without `progress`, the build's notes are remarks."""
+        return self.progress() if self.progress else contextlib.nullcontext(_Notes(self.tell))
 
     def tell(self, text: str) -> None:
         """Write a remark."""
