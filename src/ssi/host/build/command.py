@@ -16,7 +16,7 @@ from pathlib import Path
 
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
-from ssi.host.build.plan import HostError, full_disk
+from ssi.host.build.plan import HostError, full_disk, held_locks
 from ssi.host.paths import cache_dir, name_directories, using_directories
 from ssi.host.uml.process import group_members, reap_group
 
@@ -164,6 +164,7 @@ def run(command: Command, hear: Callable[[str], None] = lambda _: None) -> str:
             stderr=subprocess.STDOUT,
             text=True,
             errors="replace",
+            pass_fds=held_locks.get(),
             start_new_session=True,
         )
         assert process.stdout

@@ -10,6 +10,7 @@ import fcntl
 import json
 import shutil
 from collections.abc import Callable, Iterator, Mapping
+from contextvars import ContextVar
 from pathlib import Path
 
 from ssi.common.errors import BuildError
@@ -22,6 +23,9 @@ FORMAT = 1
 """The version of the record beside an artifact."""
 
 _RECORD = ".inputs.json"
+
+held_locks: ContextVar[tuple[int, ...]] = ContextVar("held_locks", default=())
+"""The descriptors of this thread's locks in the cache, which its tools inherit."""
 
 
 class HostError(BuildError):
@@ -100,14 +104,19 @@ def explain_stale(artifact: Artifact) -> str | None:
 
 @contextlib.contextmanager
 def locked(name: str, report: Report) -> Iterator[None]:
-    """Hold the cache's lock `name`; the kernel releases the lock however this process ends."""
+    """Hold the cache's lock `name`. If this process is killed, the lock ends with its tools."""
     path = cache_dir() / "locks" / name.replace("/", "-")
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("w") as file:
         if not try_lock(file):
             report.note(f"waiting for another build of {name}")
             fcntl.flock(file, fcntl.LOCK_EX)
-        yield
+        token = held_locks.set((*held_locks.get(), file.fileno()))
+        try:
+            yield
+        finally:
+            held_locks.reset(token)
+            fcntl.flock(file, fcntl.LOCK_UN)  # a tool's daemon, or a fork, may have the file open
 
 
 @contextlib.contextmanager

@@ -6,6 +6,8 @@ from __future__ import annotations
 import os
 import queue
 import signal
+import subprocess
+import sys
 import threading
 from pathlib import Path
 
@@ -13,7 +15,12 @@ import pytest
 
 from ssi.common.errors import BuildError
 from ssi.host.build.command import Beside, Command, require_tools, run
-from ssi.host.uml.process import group_members
+from ssi.host.build.options import Report
+from ssi.host.build.plan import locked
+from ssi.host.disk import try_lock
+from ssi.host.paths import TOP, cache_dir
+from ssi.host.uml.process import group_members, reap_group
+from ssi.testing import wait_until
 
 
 def test_lines_are_heard(tmp_path: Path) -> None:
@@ -74,3 +81,47 @@ def test_an_error_ends_the_tool_that_runs_beside():
 def test_an_error_of_the_work_beside_is_raised():
     with pytest.raises(BuildError, match="false failed"), Beside(lambda: run(Command(["false"]))):
         pass
+
+
+KILLED_BUILD = """
+from ssi.host.build.command import Command, run
+from ssi.host.build.options import Report
+from ssi.host.build.plan import locked
+
+with locked("kernel", Report()):
+    run(Command(["sh", "-c", "echo $$; exec sleep 600"]), print)
+"""
+
+
+def is_unlocked(name):
+    with (cache_dir() / "locks" / name).open() as lock:
+        return try_lock(lock)
+
+
+def kill_group(group):
+    os.killpg(group, signal.SIGKILL)
+    wait_until(lambda: not group_members(group), "the tool ends")
+    reap_group(group)
+
+
+@pytest.mark.usefixtures("empty_home")
+def test_the_tool_of_a_killed_build_keeps_the_lock(monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(TOP / "src"))
+    with subprocess.Popen([sys.executable, "-uc", KILLED_BUILD], stdout=subprocess.PIPE) as build:
+        tool = int(build.stdout.readline())
+        build.terminate()
+    try:
+        assert not is_unlocked("kernel")
+    finally:
+        kill_group(tool)
+    assert is_unlocked("kernel")
+
+
+@pytest.mark.usefixtures("empty_home")
+def test_the_daemon_of_a_finished_build_does_not_keep_the_lock():
+    with locked("kernel", Report()):
+        daemon = int(run(Command(["setsid", "-f", "sh", "-c", "echo $$; exec sleep 600 >&- 2>&-"])))
+    try:
+        assert is_unlocked("kernel")
+    finally:
+        kill_group(daemon)
