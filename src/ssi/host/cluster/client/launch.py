@@ -10,6 +10,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TextIO
@@ -229,12 +230,20 @@ def _saving_logs(place: ClusterPlace) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _uninterrupted() -> Iterator[None]:
-    """Defer Ctrl-C until the block ends."""
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    """Defer Ctrl-C until the block ends. A signal mask would let another thread take the signal."""
+    before = signal.getsignal(signal.SIGINT)
+    # Only the main thread is interrupted. Python cannot restore a handler that C has set.
+    if before is None or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    deferred: list[int] = []
+    signal.signal(signal.SIGINT, lambda number, _: deferred.append(number))
     try:
         yield
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+        signal.signal(signal.SIGINT, before)
+        if deferred:
+            signal.raise_signal(signal.SIGINT)
 
 
 def _make_directory(number: int) -> ClusterPlace:

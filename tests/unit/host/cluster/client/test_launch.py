@@ -4,13 +4,21 @@
 from __future__ import annotations
 
 import os
+import signal
 import socket
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from ssi.common.errors import SsiError
-from ssi.host.cluster.client.launch import GFS2_MAGIC, GFS2_SUPERBLOCK, StartRequest, launch_cluster
+from ssi.host.cluster.client.launch import (
+    GFS2_MAGIC,
+    GFS2_SUPERBLOCK,
+    StartRequest,
+    _uninterrupted,
+    launch_cluster,
+)
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec, make_runtime
 from ssi.host.cluster.strays import find_strays
 from ssi.host.disk import lock_disk
@@ -66,3 +74,25 @@ def test_a_root_that_somebody_has_locked_is_refused(request_: StartRequest) -> N
         start(request_)
     assert PLACE.root.exists()
     assert find_strays(PLACE) == set()
+
+
+def test_ctrl_c_is_deferred_although_another_thread_takes_it() -> None:
+    def interrupted_block() -> None:
+        with _uninterrupted():
+            job.submit(signal.raise_signal, signal.SIGINT).result()
+            signal.pthread_sigmask(signal.SIG_BLOCK, [])  # runs the pending handlers
+            steps.append("finished")
+
+    steps: list[str] = []
+    before = signal.getsignal(signal.SIGINT)
+    with ThreadPoolExecutor(1) as job:
+        job.submit(int).result()  # a later thread would inherit the block's signal mask
+        with pytest.raises(KeyboardInterrupt):
+            interrupted_block()
+    assert steps == ["finished"]
+    assert signal.getsignal(signal.SIGINT) is before
+
+
+def test_any_thread_may_defer_ctrl_c() -> None:
+    with ThreadPoolExecutor(1) as job:
+        assert job.submit(_uninterrupted()(lambda: "finished")).result() == "finished"
