@@ -24,7 +24,7 @@ from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.leftovers import GUARD
 from ssi.host.cluster.client.stopping import END_S
 from ssi.host.cluster.disks.halves import split_root
-from ssi.host.cluster.disks.kept import claim_root, locked_cluster, settle_disks
+from ssi.host.cluster.disks.kept import locked_cluster, locked_root, settle_disks
 from ssi.host.cluster.key import make_key
 from ssi.host.cluster.liveness import listens, wait_unlocked
 from ssi.host.cluster.requests import Start
@@ -287,8 +287,7 @@ def launch_cluster(
             notes.append(f"ended the nodes that a killed supervisor had left: {ended}")
         settle_disks(place)
         source, software = _prepare_root(place, request, explicit=explicit_root)
-        root = claim_root(place)
-        held.callback(os.close, root)
+        root = held.enter_context(locked_root(place))
         os.fchmod(root, PRIVATE)
         if request.software and software != describe_image(request.software):
             _renew_software(place, request.spec, request.software)

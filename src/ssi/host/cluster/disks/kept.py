@@ -15,22 +15,26 @@ from ssi.host.cluster.liveness import is_alive
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.cluster.strays import end_strays
 from ssi.host.disk import lock_disk, sync_paths, try_lock
+from ssi.host.forks import closed_on_fork
 
 INCOMING = "incoming"
 """A complete directory of files that are to replace the cluster's."""
 
 
-@contextlib.contextmanager
-def locked_cluster(place: ClusterPlace) -> Iterator[int]:
-    """Hold the cluster's lock; yields its descriptor, which a child may inherit and hold on."""
+def _open_lock(place: ClusterPlace) -> int:
     try:
-        fd = os.open(place.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        return os.open(place.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except PermissionError as error:  # `sudo ssi start` can keep HOME, so root may own the lock
         raise SsiError(
             f"cluster {place.id} in {place.state} belongs to another user",
             hint="start another cluster with `ssi start --new`",
         ) from error
-    try:
+
+
+@contextlib.contextmanager
+def locked_cluster(place: ClusterPlace) -> Iterator[int]:
+    """Hold the cluster's lock; yields its descriptor, which a child may inherit and hold on."""
+    with closed_on_fork(lambda: _open_lock(place)) as fd:
         if not try_lock(fd):
             raise SsiError(
                 f"cluster {place.id} is running already, or starting or stopping",
@@ -38,15 +42,17 @@ def locked_cluster(place: ClusterPlace) -> Iterator[int]:
                 "or start another cluster with `ssi start --new`",
             )
         yield fd
-    finally:
-        os.close(fd)
 
 
-def claim_root(place: ClusterPlace) -> int:
-    """Lock the cluster's root; return the lock's descriptor, which each kernel inherits.
+def locked_root(place: ClusterPlace) -> contextlib.AbstractContextManager[int]:
+    """Lock the cluster's root; yields the lock's descriptor, which each kernel inherits.
 
     No other process can lock the root while a kernel that may write to the root lives.
     """
+    return closed_on_fork(lambda: _claim_root(place))
+
+
+def _claim_root(place: ClusterPlace) -> int:
     fd = lock_disk(place.root)
     if fd is None:
         raise SsiError(
@@ -97,8 +103,5 @@ def stopped(place: ClusterPlace) -> Iterator[int]:
     with locked_cluster(place):
         list(end_strays(place))
         settle_disks(place)
-        root = claim_root(place)
-        try:
+        with locked_root(place) as root:
             yield root
-        finally:
-            os.close(root)
