@@ -8,7 +8,6 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterable
-from pathlib import Path
 from typing import TextIO
 
 from ssi.common.errors import UsageError
@@ -49,8 +48,12 @@ def check(choice: str) -> None:
 
 def console_argv(cluster: int, node: int) -> list[str]:
     """Return the command that shows the console of `node`."""
-    command = Path(sys.argv[0]).resolve().with_name("ssi") if IS_PACKAGE else TOP / "bin/ssi"
-    return [os.fspath(command), "console", "-c", str(cluster), str(node)]
+    words = ["console", "-c", str(cluster), str(node)]
+    if not IS_PACKAGE:
+        return [os.fspath(TOP / "bin/ssi"), *words]
+    # This program may be pytest. The Debian package has its libraries beside TOP.
+    path = f"PYTHONPATH={TOP / 'src'}{os.pathsep}{TOP.parent}"
+    return ["env", path, sys.executable, "-P", "-m", "ssi", *words]
 
 
 def xterm_argv(cluster: int, node: int) -> list[str]:

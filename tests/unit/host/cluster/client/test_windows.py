@@ -4,7 +4,9 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -12,6 +14,7 @@ import pytest
 
 from ssi.common.errors import UsageError
 from ssi.host.cluster.client import windows
+from ssi.host.paths import TOP
 from support.tree import find_tool
 
 
@@ -121,3 +124,16 @@ def list_windows(base: list[str], count: int) -> list[str]:
             break
         time.sleep(0.02)
     return names
+
+
+def test_a_package_finds_its_command_from_any_program(tmp_path: Path) -> None:
+    source = shutil.copytree(TOP / "src", tmp_path / "ssi_home/src")
+    program = (
+        "import os; from ssi.host.cluster.client.windows import console_argv\n"
+        "argv = console_argv(10001, 2)\n"
+        "os.execvpe(argv[0], [*argv, '--help'], {})"
+    )
+    said = subprocess.check_output(
+        [sys.executable, "-Pc", program], env={"PYTHONPATH": str(source)}, cwd=tmp_path, text=True
+    )
+    assert "ssi console" in said
