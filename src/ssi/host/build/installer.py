@@ -17,7 +17,7 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
 from ssi.host.blocking import run_blocking
-from ssi.host.build.plan import full_disk, read_record
+from ssi.host.build.plan import full_disk, held_locks, read_record
 from ssi.host.paths import is_plain
 from ssi.host.uml.cmdline import KernelSpec, kernel_argv
 from ssi.host.uml.links import PlainLinks
@@ -111,7 +111,9 @@ async def _run(spec: Installation, directory: Path, log: Path, outcome: Installe
             links.name(spec.software, "software"),
             links.name(spec.userland, "userland") if spec.userland else None,
         )
-        process = await UmlProcess.start(installer_argv(spec, directory), pass_fds=(), log=file)
+        process = await UmlProcess.start(
+            installer_argv(spec, directory), pass_fds=held_locks.get(), log=file
+        )
         try:
             async with asyncio.timeout(deadline_s):
                 await process.wait()
