@@ -5,12 +5,15 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from support.clocks import predict_readings
 from support.clusters import Cluster, Images, Ssi, make_home
 from support.history import build_commit, unpack_commit
 from support.person import Person
+from support.programs import install
 
 COMMITS = ("91dd7fe5", "75db9b1")
 """The last commit on Linux 7.2, and the first whose clusters every later version opens."""
@@ -51,6 +54,38 @@ onnode 2 clusternode_num
 kill $!
 """
 
+# This program's threads are nearly always within the older kernel's vDSO.
+SAVE_READER = """
+set -e
+setsid "$0" threads </dev/null >>/root/read 2>&1 &
+until [ -s /root/read ]; do sleep 0.1; done
+checkpoint $! /root/reader
+kill -9 $!
+echo $!
+"""
+
+RESTART_READER = """
+set -e
+go_on() {
+    lines=$(wc -l </root/read)
+    until [ "$(wc -l </root/read)" -gt $((lines + 1)) ]; do kill -0 $!; sleep 0.1; done
+}
+restart /root/reader &
+go_on
+migrate 2 "$0"
+go_on
+migrate 1 "$0"
+checkpoint "$0" /root/again
+kill "$0"
+wait $!
+tail -n 1 /root/read
+restart /root/again &
+go_on
+kill "$0"
+wait $!
+tail -n 1 /root/read
+"""
+
 
 @pytest.fixture(params=COMMITS)
 def older(person: Person, images: Images, request) -> Iterator[Ssi]:
@@ -68,17 +103,22 @@ def older(person: Person, images: Images, request) -> Iterator[Ssi]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(2 * BUILD_S)
-def test_what_it_has_kept_opens(older: Ssi, person: Person, images: Images) -> None:
+def test_what_it_has_kept_opens(older: Ssi, person: Person, images: Images, tmp_path: Path) -> None:
     older("start", "2")
-    counted = Cluster(older, 10001, 2).run(1, "bash", "-c", WRITE).split()[-1]
+    before = Cluster(older, 10001, 2)
+    reader = before.run(1, "bash", "-c", SAVE_READER, install(before, "clocks", tmp_path)).strip()
+    counted = before.run(1, "bash", "-c", WRITE).split()[-1]
     older("stop")
     ssi = Ssi(Person(older.person.home.with_name("after"), person.top, person.uid), images)
     make_home(ssi.person)
     shutil.move(older.person.state, ssi.person.state)
     ssi("start", "2")
     try:
-        said = Cluster(ssi, 10001, 2).run(1, "bash", "-c", READ, counted)
+        after = Cluster(ssi, 10001, 2)
+        said = after.run(1, "bash", "-c", READ, counted)
         assert said.split("\n") == ["hers", "# mine", "2", "2", ""]
+        said = after.run(1, "bash", "-c", RESTART_READER, reader)
+        assert said.splitlines() == [predict_readings()] * 2
     finally:
         ssi("stop")
         ssi("clean", "--kept")

@@ -30,7 +30,8 @@ def test_the_page_explains_each_patch() -> None:
 def test_each_hunk_has_context():
     for patch in read_patches():
         for start, lines in re.findall(r"(?ms)^@@ -(\d+)(.*?)(?=^@@|^--|\Z)", patch.read_text()):
-            assert start == "0" or lines.count("\n ") >= 2, f"{patch.name}: line {start}"
+            is_whole_file = start == "0" or " +0,0 @@" in lines
+            assert is_whole_file or lines.count("\n ") >= 2, f"{patch.name}: line {start}"
 
 
 @pytest.mark.slow
