@@ -90,8 +90,8 @@ LAUNCHER = Product("usr/lib/ssi/launcher", _list_c("launcher/*"), STATIC)
 PORTER = Product("usr/lib/ssi/porter", _list_c("porter/*"), STATIC)
 
 OF_RAMDISK = (
-    Product("usr/lib/ssi/joins.so", _list_c("lib/joins lib/timeouts lib/coarse"), SHARED),
-    Product("usr/lib/ssi/controld.so", _list_c("lib/controld lib/coarse"), SHARED),
+    Product("usr/lib/ssi/joins.so", _list_c("lib/joins lib/timeouts"), SHARED),
+    Product("usr/lib/ssi/controld.so", _list_c("lib/controld"), SHARED),
     Product("usr/lib/ssi/notifier", _list_c("bin/notifier"), ("-Wl,-z,relro,-z,now",)),
 )
 """The ramdisk's own libraries and programs; the root has copies for cluster_mkinitrd."""
