@@ -5,13 +5,19 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import os
+import signal
 import subprocess
 from collections.abc import Iterator
 
 import pytest
 
+from ssi.common import wire
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.host.paths import TOP
+from ssi.node.cluster.cluster import SAVED
+from ssi.node.cluster.state.listeners import EVERY_PORT
+from ssi.node.cluster.state.replica import Snapshot
 from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon
 from support.marks import slowly
@@ -66,12 +72,31 @@ def hear(process: subprocess.Popen[bytes], *, prompt: bool = False) -> str:
     return process.stdout.readline().decode().strip()
 
 
+def tell(process: subprocess.Popen[bytes], word: str) -> str:
+    assert process.stdin
+    process.stdin.write(word.encode())
+    return hear(process, prompt=True)
+
+
+def read_saved(cluster: Cluster) -> Snapshot:
+    argv = "exec", "-c", str(cluster.number), "--ramdisk", "1", "--", "cat", str(SAVED)
+    return wire.load(Snapshot, wire.decode(cluster.ssi(*argv).encode()))
+
+
+def wait_quiet(cluster: Cluster) -> None:
+    def is_quiet() -> bool:
+        state = read_saved(cluster).state
+        return EVERY_PORT not in state.listeners.find_told(state.view)
+
+    wait_until(is_quiet, "no node watches every port")
+
+
 @contextlib.contextmanager
 def running(
-    cluster: Cluster, node: int, words: str
+    cluster: Cluster, node: int, words: str, *prefix: str
 ) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
     """Yield a process of the program, and its first line."""
-    process = cluster.start(node, "python3", "-c", PROGRAM, *words.split())
+    process = cluster.start(node, *prefix, "python3", "-c", PROGRAM, *words.split())
     try:
         yield process, hear(process)
     finally:
@@ -115,6 +140,97 @@ def test_the_own_node_comes_first(trio: Cluster, kind: str) -> None:
 @pytest.mark.parametrize("address", ["127.0.0.1", CLUSTER_ADDRESS])
 def test_a_port_is_reachable_when_listen_returns(trio: Cluster, address: str) -> None:
     assert trio.python(2, AT_ONCE, address) == "0" * 10
+
+
+@pytest.mark.parametrize("address", ["::1", CLUSTER_ADDRESS])
+@pytest.mark.parametrize(("server", "client"), [(2, 1), (1, 3), (3, 3)])
+def test_a_quiet_listener_is_found(trio: Cluster, address: str, server: int, client: int) -> None:
+    """Node 1 is the director. The clients' sockets are nonblocking."""
+    wait_quiet(trio)
+    with (
+        running(trio, server, "open tcp :: 0") as (opener, _),
+        running(trio, client, f"knock tcp {address} 0") as (knocker, _),
+    ):
+        assert tell(knocker, tell(opener, "listen")) == "connected"
+        assert tell(knocker, tell(opener, "bind")) == REFUSED
+        assert tell(knocker, tell(opener, "listen")) == "connected", "on the refused port"
+
+
+CHURN = """
+import socket
+for _ in range(300):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        socket.create_connection(server.getsockname()).close()
+"""
+SCAN = """
+import socket
+print(*{socket.socket().connect_ex(("127.0.0.1", port)) for port in range(62000, 62300)})
+"""
+
+
+def test_no_node_hears_of_each_listener_or_refusal(trio: Cluster) -> None:
+    wait_quiet(trio)
+    before = read_saved(trio).index
+    trio.python(2, CHURN)
+    assert int(trio.python(2, SCAN)) == errno.ECONNREFUSED
+    assert read_saved(trio).index - before < 100
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("address", ["127.0.0.1", CLUSTER_ADDRESS])
+def test_a_silent_node_hides_no_quiet_listener(trio: Cluster, address: str) -> None:
+    wait_quiet(trio)
+    silent = trio.status()[3]["pid"]
+    with (
+        running(trio, 2, "open tcp :: 0") as (opener, _),
+        running(trio, 1, f"knock tcp {address} 0") as (knocker, _),
+    ):
+        os.killpg(silent, signal.SIGSTOP)
+        try:
+            assert tell(knocker, tell(opener, "listen")) == "connected"
+            assert tell(knocker, tell(opener, "bind")) == REFUSED
+        finally:
+            os.killpg(silent, signal.SIGCONT)
+    assert trio.status()[3]["pid"] == silent
+
+
+@pytest.mark.slow
+def test_a_quiet_listener_is_found_at_an_ipv6_address_of_the_cluster(trio: Cluster) -> None:
+    address = "fd98:6bff:c543::201"
+    add = f"echo '<cvip><ip_addr>{address}</ip_addr></cvip>' >>/etc/cvip.conf"
+    trio.run(1, "sh", "-c", add)
+    try:
+        with running(trio, 2, "serve tcp :: 7106"):
+            wait_until(lambda: address in trio.run(3, "cluster", "-a"), "the address is known")
+            wait_until(lambda: ask(trio, 3, f"tcp {address} 7106")[:5] == "node2", "it is served")
+        test_a_quiet_listener_is_found(trio, address, 2, 3)
+    finally:
+        trio.run(1, "sed", "-i", f"/{address}/d", "/etc/cvip.conf")
+
+
+# The commands of `onnode` outlive their node's ssid.
+@pytest.mark.slow
+@pytest.mark.parametrize("killed", [2, 3])
+def test_a_quiet_listener_is_found_while_an_ssid_restarts(trio: Cluster, killed: int) -> None:
+    wait_quiet(trio)
+    with (
+        running(trio, 1, "open tcp :: 0", "onnode", "2") as (opener, _),
+        running(trio, 1, "knock tcp ::1 0", "onnode", "3") as (knocker, _),
+    ):
+        kill_daemon(trio, killed)
+        assert tell(knocker, tell(opener, "listen")) == "connected"
+    trio.reset(1, 2, 3)
+
+
+def test_a_quiet_listener_moves(trio: Cluster) -> None:
+    wait_quiet(trio)
+    with (
+        running(trio, 2, "open tcp :: 0") as (opener, pid),
+        running(trio, 2, "knock tcp ::1 0") as (knocker, _),
+    ):
+        port = tell(opener, "listen")
+        trio.run(1, "migrate", "3", pid)
+        assert tell(knocker, port) == "connected"
 
 
 @pytest.mark.parametrize("server", [1, 2])
@@ -228,5 +344,30 @@ def test_a_port_that_other_nodes_would_not_reach_is_refused(trio):
         assert errors == [errno.ENOBUFS] * 3
         for port in 21000, last:
             trio.run(1, "bash", "-c", f": </dev/tcp/127.0.0.1/{port}")
+    finally:
+        server.communicate(b"\n")
+
+
+QUIET_A_LOT = """\
+import concurrent.futures, resource, socket
+resource.setrlimit(resource.RLIMIT_NOFILE, (2000, 2000))
+def listen(_):
+    return socket.create_server(("127.0.0.1", 0))
+servers = [*concurrent.futures.ThreadPoolExecutor(50).map(listen, range(980))]
+try:
+    servers += map(listen, range(30))
+except OSError as error:
+    print(error.errno, end=" ")
+print(max(server.getsockname()[1] for server in servers), flush=True)
+input()
+"""
+
+
+def test_quiet_listeners_count_for_the_limit(trio):
+    server = trio.start(2, "python3", "-c", QUIET_A_LOT)
+    *errors, highest = map(int, server.stdout.readline().split())
+    try:
+        assert errors == [errno.ENOBUFS]
+        trio.run(1, "bash", "-c", f": </dev/tcp/127.0.0.1/{highest}")
     finally:
         server.communicate(b"\n")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""localhost.py serve|ask|keep|flood|crowd KIND ADDRESS [PORT]: a server, and its clients.
+"""localhost.py VERB KIND ADDRESS [PORT]: a server, and its clients.
 
 KIND is tcp or udp; an ADDRESS with a slash is a Unix socket. The server answers each message with
 its node, the client's address and the message's length.
@@ -98,6 +98,33 @@ def crowd():
     print("done")
 
 
+def open_ports():
+    """At each line print a new port, or the last one that is only bound; listen if told."""
+    print(os.getpid(), flush=True)
+    servers = []
+    for line in sys.stdin:
+        if not servers or servers[-1].getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+            servers.append(socket.socket(FAMILY, TYPE))
+            servers[-1].bind(NAME)
+        if line == "listen\n":
+            servers[-1].listen()
+        print(servers[-1].getsockname()[1], flush=True)
+
+
+def knock():
+    """Connect to the port on each line of input."""
+    print(os.getpid(), flush=True)
+    for port in sys.stdin:
+        with socket.socket(FAMILY, TYPE) as line:
+            line.settimeout(30)
+            try:
+                line.connect((ADDRESS, int(port)))
+            except OSError as error:
+                print(type(error).__name__, flush=True)
+            else:
+                print("connected", flush=True)
+
+
 def has_input():
     return select.select([0], [], [], 0)[0]
 
@@ -120,7 +147,14 @@ def send_from(_):
             line.send(b"1")
 
 
-VERBS = {"serve": serve, "keep": keep, "flood": flood, "crowd": crowd}
+VERBS = {
+    "serve": serve,
+    "keep": keep,
+    "flood": flood,
+    "crowd": crowd,
+    "open": open_ports,
+    "knock": knock,
+}
 try:
     print(ask(connect())) if VERB == "ask" else VERBS[VERB]()
 except OSError as error:

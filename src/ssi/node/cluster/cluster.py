@@ -395,6 +395,18 @@ class Cluster:
             self._results.pop(number, None)
         return state
 
+    async def wait_applied(self) -> int:
+        """Wait until this node's state has its proposals so far; return that state's index."""
+        last = self._number
+        await self.changes.wait_for(lambda: bool(self.known) and last not in self._outstanding)
+        assert self._replica.known
+        return self._replica.known.index
+
+    async def wait_index(self, index: int) -> None:
+        """Wait until this node's state has come as far as `index`."""
+        replica = self._replica
+        await self.changes.wait_for(lambda: bool(replica.known and replica.known.index >= index))
+
     async def wait_shared(self) -> None:
         """Wait until every living node knows the state that this node has now."""
         await self.wait_known()

@@ -21,6 +21,12 @@ MAX_PORTS, ALL_PORTS = 1000, 12_700
 PORTS_PER_PATH = 10
 """A node may have one socket in /run for so many ports that it may have."""
 
+QUIET_PORTS = 32768
+"""A TCP listener to which the kernel has given a port from here may be quiet (localhost-quiet)."""
+
+MAX_WATCHED = 16
+EVERY_PORT = 0
+"""Stands for all ports from QUIET_PORTS."""
 
 ALL, ALL_IPV4, ALL_IPV6 = "", "0.0.0.0", "::"
 """Wildcards for all cluster addresses, or all addresses of one family."""
@@ -39,6 +45,11 @@ class Port:
 
     protocol: Protocol
     number: Annotated[int, range(1, 2**16)]
+
+    @property
+    def may_be_quiet(self) -> bool:
+        """Whether a listener on this port may be missing in the state."""
+        return self.protocol is Protocol.TCP and self.number >= QUIET_PORTS
 
 
 Ports = Mapping[str, tuple[Port, ...]]
@@ -67,10 +78,19 @@ class Listening(Record):
             raise ProtocolError(f"node{self.node} listens on {count} ports")
 
 
+class Watcher(Record):
+    """A node that must learn at once of each listener on some ports."""
+
+    node: NodeNumber
+    boot: str
+    ports: tuple[int, ...]
+
+
 class Listeners(Record):
     """The ports of all nodes."""
 
     nodes: tuple[Listening, ...] = ()
+    watchers: tuple[Watcher, ...] = ()
 
     def find(self, node: int, boot: str) -> Listening:
         """Return the ports of a node in the given boot."""
@@ -80,6 +100,21 @@ class Listeners(Record):
     def list_living(self, view: View) -> list[Listening]:
         """Return the ports of the living nodes."""
         return [one for one in self.nodes if view.is_alive(one.node, one.boot)]
+
+    def list_watchers(self, view: View) -> list[Watcher]:
+        """Return the watchers that live."""
+        return [one for one in self.watchers if view.is_alive(one.node, one.boot)]
+
+    def find_told(self, view: View) -> set[int]:
+        """Return the ports from QUIET_PORTS on which no listener may open or close quietly."""
+        served = {
+            port.number
+            for one in self.list_living(view)
+            for ports in (*one.ports.values(), one.leaving)
+            for port in ports
+            if port.may_be_quiet
+        }
+        return served.union(*(one.ports for one in self.list_watchers(view)))
 
     def find_nodes(self, view: View, address: str) -> dict[Port, set[int]]:
         """Return the nodes that listen at an address, by ports."""
@@ -103,4 +138,20 @@ class Listen(Operation[Listeners], kind="listen"):
     def apply(self, now: Listeners, view: View) -> Listeners:
         its = Listening(self.node, self.boot, self.ports, self.leaving, self.paths)
         own = [its] if self.ports or self.leaving or self.paths else []
-        return Listeners((*(one for one in now.list_living(view) if one.node != self.node), *own))
+        others = (one for one in now.list_living(view) if one.node != self.node)
+        return Listeners((*others, *own), now.watchers)
+
+
+class Watch(Operation[Listeners], kind="watch"):
+    """Replace the ports that a node watches."""
+
+    node: NodeNumber
+    boot: str
+    ports: frozenset[Annotated[int, range(2**16)]]
+
+    def apply(self, now: Listeners, view: View) -> Listeners:
+        if len(self.ports) > MAX_WATCHED:
+            raise ProtocolError(f"node{self.node} watches {len(self.ports)} ports")
+        own = [Watcher(self.node, self.boot, tuple(sorted(self.ports)))] if self.ports else []
+        others = (one for one in now.list_watchers(view) if one.node != self.node)
+        return Listeners(now.nodes, (*others, *own))

@@ -6,15 +6,17 @@ The kernel does the rest (image/kernel/patches/localhost.patch), also while ssid
 
 from __future__ import annotations
 
+import enum
 import fcntl
 import logging
 import os
 import struct
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 
 from ssi.common.addresses import LOOPBACKS, is_ipv6, loopback_alias, node_address, pack
+from ssi.common.wire import Value
 from ssi.node.base.routes import RT_TABLE_LOCAL, RT_TABLE_MAIN, Routes
-from ssi.node.cluster.state.listeners import Port, Protocol
+from ssi.node.cluster.state.listeners import EVERY_PORT, Port, Protocol, share_ports
 from ssi.node.cluster.state.state import State
 from ssi.node.objects.connections import sockets
 from ssi.node.objects.connections.connection import MAPPED, find_node
@@ -26,10 +28,50 @@ DEVICE = "/dev/localhost"
 MOVING = 255
 """Stands in place of a node: the kernel lets the port's clients wait."""
 
-_HEAD = struct.Struct("=III12s")
-_COUNTS = struct.Struct("=QQ")
+_HEAD = struct.Struct("=IIII12s")
+_NEWS = struct.Struct("=QQ32H")
 _LOCALHOST_REPORTED = 0x4C70
 _LOCALHOST_FULL = 0x4C71
+
+
+class Mark(enum.IntEnum):
+    """What the table says of a port on which a listener may be quiet."""
+
+    TOLD = 1
+    """ssid must learn at once of each listener."""
+    TRUSTED = 2
+    """The table has each server."""
+    BALANCED = 3
+    """A client of the cluster's addresses of one family has no miss here."""
+
+
+class News(Value):
+    """What the kernel has to say."""
+
+    changed: int
+    """The number of the last change of servers."""
+    awaited: int
+    """The number of the last change whose caller waits."""
+    missed: Set[int] = frozenset()
+    """The ports for which clients wait."""
+
+
+Balanced = Mapping[str, Set[int]]
+"""The ports that IPVS leads to a server and that may be quiet, by cluster addresses."""
+
+Marked = tuple[Mark, int, bool]
+"""A mark, its port, and whether the mark is for IPv6."""
+
+
+def choose_marks(state: State, own: int, trusted: Set[int], balanced: Balanced) -> Iterator[Marked]:
+    """Yield the marks for the kernel of node `own`."""
+    yield from ((Mark.TOLD, port, False) for port in state.listeners.find_told(state.view))
+    yield from ((Mark.TRUSTED, port, False) for port in trusted)
+    for ipv6 in False, True:
+        if state.view.init_node != own:
+            yield Mark.BALANCED, EVERY_PORT, ipv6
+        elif each := [{*ports} for address, ports in balanced.items() if is_ipv6(address) == ipv6]:
+            yield from ((Mark.BALANCED, port, ipv6) for port in set.intersection(*each))
 
 
 def choose_servers(state: State, own: int, address: str) -> Iterator[tuple[Port, int]]:
@@ -44,18 +86,24 @@ def choose_servers(state: State, own: int, address: str) -> Iterator[tuple[Port,
             yield port, min(others)
 
 
-def render_table(state: State, own: int, addresses: Collection[str]) -> bytes:
+def render_table(
+    state: State, own: int, addresses: Collection[str], marks: Iterator[Marked]
+) -> bytes:
     """Return the table for the kernel of node `own`; `addresses` are the cluster's."""
-    ports = sorted(
+    ports = [
         port.number << 16 | (port.protocol is Protocol.UDP) << 9 | is_ipv6(address) << 8 | node
         for address in LOOPBACKS
         for port, node in choose_servers(state, own, address)
-    )
+    ]
+    ports += (port << 16 | mark << 10 | ipv6 << 8 for mark, port, ipv6 in marks)
+    ports.sort()
+    reported = state.listeners.find(own, state.view.boot_of(own)).ports
+    room = max(0, share_ports(state.view) - sum(map(len, reported.values())))
     others = (one for one in state.listeners.list_living(state.view) if one.node != own)
     paths = sorted((path, one.node) for one in others for path in one.paths)
     return b"".join(
         (
-            _HEAD.pack(own, len(addresses), len(ports), pack(loopback_alias(own, ipv6=True))),
+            _HEAD.pack(own, len(addresses), len(ports), room, pack(loopback_alias(own, ipv6=True))),
             *((MAPPED + pack(address))[-16:] for address in addresses),
             struct.pack(f"={len(ports)}I", *ports),
             *(bytes([node]) + os.fsencode(path) + b"\0" for path, node in paths),
@@ -77,31 +125,32 @@ class Localhost:
         with Routes() as line:
             line.add_address(loopback_alias(node, ipv6=True), LOOPBACK)
         self.fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
-        """Is readable when a server has opened or closed since the last `read_counts`."""
+        """Is readable when `read_news` has something new."""
 
     def close(self) -> None:
         """Leave the table as it is; no server waits for ssid any more."""
         os.close(self.fd)
 
-    def read_counts(self) -> tuple[int, int]:
-        """Return the numbers of the last change of servers, and of the last one that waits."""
-        changed, awaited = _COUNTS.unpack(os.read(self.fd, _COUNTS.size))
-        return changed, awaited
+    def read_news(self) -> News:
+        """Return the news, without waiting."""
+        changed, awaited, *missed = _NEWS.unpack(os.read(self.fd, _NEWS.size))
+        return News(changed, awaited, {*missed} - {0})
 
     def release(self, change: int, *, is_full: bool) -> None:
         """Let the servers up to this change return from listen() or bind(), or fail there."""
         fcntl.ioctl(self.fd, _LOCALHOST_FULL if is_full else _LOCALHOST_REPORTED, change)
 
-    def update(self, state: State) -> None:
+    def update(self, state: State, trusted: Set[int], balanced: Balanced) -> None:
         """Have the kernel's table and routes be as `state` says."""
-        wanted = state.listeners, state.view.boots, state.addresses
+        wanted = state.listeners, state.view, state.addresses, trusted, balanced
         if wanted == self._written:
             return
         living = frozenset(state.view.alive)
         try:
             self._add_routes(living - (self._living or set()) - {self._node})
             addresses = state.addresses.find_all(self._initial)
-            os.write(self.fd, render_table(state, self._node, addresses))
+            marks = choose_marks(state, self._node, trusted, balanced)
+            os.write(self.fd, render_table(state, self._node, addresses, marks))
             if self._living is None or self._living - living:
                 _end_orphans(living)
         except OSError as error:

@@ -13,6 +13,7 @@ from ssi.node.cluster.state.listeners import (
     ALL,
     ALL_IPV4,
     ALL_IPV6,
+    EVERY_PORT,
     MAX_PORTS,
     Port,
     Ports,
@@ -61,6 +62,22 @@ def merge_ports(now: Ports, before: Ports, frozen: Set[Port], most: int = MAX_PO
         found.sort(key=lambda one: (one[0].number >= _UNPRIVILEGED, one[0] not in known))
         found = sorted(found[:most])
     return _group(found)
+
+
+def select_new(now: Ports, before: Ports) -> Ports:
+    """Return the ports that may be quiet, and that `before` lacks."""
+    return _group(
+        (port, place)
+        for place, ports in now.items()
+        for port in sorted({*ports} - {*before.get(place, ())})
+        if port.may_be_quiet
+    )
+
+
+def find_fleeting(now: Ports, scanned: Ports, told: Set[int]) -> set[Port]:
+    """Return the ports that are worth a report only if the next scan finds them, too."""
+    new = () if EVERY_PORT in told else select_new(now, scanned).values()
+    return {port for ports in new for port in ports if port.number not in told}
 
 
 def _group(listed: Iterable[tuple[Port, str]]) -> Ports:

@@ -34,6 +34,7 @@ from ssi.node.cluster.state.listeners import (
     Listen,
     Listening,
     Port,
+    Ports,
     Protocol,
     share_ports,
 )
@@ -45,8 +46,16 @@ from ssi.node.services.address.conf import follow_conf
 from ssi.node.services.address.hosts import keep_name
 from ssi.node.services.address.interface import add_routes, find_places, prepare
 from ssi.node.services.address.ipvs import LASTS_S, Ipvs
-from ssi.node.services.address.localhost import Localhost
-from ssi.node.services.address.ports import PORTS, find_ports, list_connections, merge_ports
+from ssi.node.services.address.localhost import Balanced, Localhost, News
+from ssi.node.services.address.misses import Misses
+from ssi.node.services.address.ports import (
+    PORTS,
+    find_fleeting,
+    find_ports,
+    list_connections,
+    merge_ports,
+    select_new,
+)
 from ssi.node.services.address.served import Served
 from ssi.node.services.leveller.choice import Load
 
@@ -135,6 +144,14 @@ class ClusterAddress:
         self._excess = 0, 0
         """How many ports, and sockets in /run, the last report has left out."""
         self._releases = Tasks()
+        self._scanned: Ports = {}
+        self._balanced: Balanced = {}
+        self._localhost: Localhost | None = None
+        self._has_no_old_table = asyncio.Event()
+        """The table of an earlier ssid lets listeners be quiet on ports that are watched now."""
+        if not (cluster.has_predecessor and features.LOCALHOST):
+            self._has_no_old_table.set()
+        self._misses = Misses(cluster, self._rpc, ics, self)
         connections.on_listening = self._poll_now.set
         ics.serve(
             ListConnections.answered_by(self._answer_connections),
@@ -165,6 +182,7 @@ class ClusterAddress:
                 return
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._report_ports(localhost))
+                group.create_task(self._misses.run())
                 group.create_task(self._renew_connections())
                 group.create_task(keep_name(self._cluster, self._initial[0]))
                 group.create_task(self._follow())
@@ -172,14 +190,19 @@ class ClusterAddress:
 
     def _open_localhost(self, stack: contextlib.ExitStack) -> Localhost:
         localhost = Localhost(self._cluster.node, self._interface, self._initial)
-        stack.callback(localhost.close)
         stack.callback(self._releases.cancel)
 
         # No task: when a commit returns, all kernels must have the table.
-        def update(_: State, now: State) -> None:
-            localhost.update(now)
+        def update(before: State, now: State) -> None:
+            self.write_table()
+            own = self._cluster.node, self._cluster.boot
+            if before.listeners.find(*own) != now.listeners.find(*own):
+                self._poll_now.set()  # a reported listener may have closed quietly meanwhile
 
-        localhost.update(self._cluster.state)
+        self._localhost = localhost
+        stack.callback(self._close_localhost, localhost)
+        self.write_table()
+        self._has_no_old_table.set()
         self._cluster.on_change.append(update)
         stack.callback(self._cluster.on_change.remove, update)
         loop = asyncio.get_running_loop()
@@ -187,6 +210,42 @@ class ClusterAddress:
         stack.callback(loop.remove_reader, localhost.fd)
         self._connections.report_ports = self._share_ports
         return localhost
+
+    def _close_localhost(self, localhost: Localhost) -> None:
+        self._localhost = None
+        self._has_no_old_table.clear()
+        localhost.close()
+
+    def write_table(self) -> None:
+        """Bring the kernel's table of localhost up to date."""
+        if self._localhost:
+            state = self._misses.complete(self._cluster.state)
+            self._localhost.update(state, self._misses.trusted, self._balanced)
+
+    async def rebalance(self) -> None:
+        """Bring the kernel's tables up to date, as far as this node's clients need them."""
+        self.write_table()
+        if self._cluster.state.view.init_node == self._cluster.node:
+            async with self._routing:
+                self._balance(self._cluster.state)
+
+    async def report_all(self) -> None:
+        """Propose this node's servers, also the quiet ones."""
+        await self._has_no_old_table.wait()
+        await self._cluster.wait_known()
+        if self._localhost:
+            self._propose(self._find_news())
+
+    async def list_unreported(self) -> Listening:
+        """Return the quiet ports that the state lacks."""
+        node, boot, state = self._cluster.node, self._cluster.boot, self._cluster.state
+        try:
+            ports = find_ports(self._list_addresses())
+        except OSError as error:
+            raise SsiError(f"the kernel does not list its sockets: {error}") from error
+        new = select_new(ports, state.listeners.find(node, boot).ports)
+        most = share_ports(state.view)
+        return Listening(node, boot, merge_ports(new, {}, self._list_unsettled(), most))
 
     @contextlib.contextmanager
     def _alone(self, address: str) -> Iterator[None]:
@@ -210,21 +269,26 @@ class ClusterAddress:
     async def _report_ports(self, localhost: Localhost | None) -> None:
         seen = -1
         while True:
-            changed, awaited = localhost.read_counts() if localhost else (seen, seen)
-            if changed != seen:
+            news = localhost.read_news() if localhost else News(seen, seen)
+            self._misses.note(news.missed)
+            if news.changed != seen:
                 self._paths = list_in_run()
-            if localhost and awaited > seen:
-                self._releases.start(self._release(localhost, awaited))
-            elif (news := self._find_news()) and not self._cluster.is_pending(news):
-                self._cluster.propose(news)
-            seen = changed
+            if localhost and news.awaited > seen:
+                self._releases.start(self._release(localhost, news.awaited))
+            else:
+                self._propose(self._find_news(omit_fleeting=bool(localhost)))
+            seen = news.changed
             self._poll_now.clear()
             is_calm = (
                 localhost and (REST or self._cluster.size > FEW) and not self._list_unsettled()
             )
             await wait_at_most(POLL_S * (SLOWER if is_calm else 1), self._poll_now.wait())
 
-    def _find_news(self) -> Listen | None:
+    def _propose(self, news: Listen | None) -> None:
+        if news and not self._cluster.is_pending(news):
+            self._cluster.propose(news)
+
+    def _find_news(self, *, omit_fleeting: bool = False) -> Listen | None:
         """Return the operation that reports this node's servers, if the state needs one."""
         node, boot, state = self._cluster.node, self._cluster.boot, self._cluster.known
         if not state:
@@ -235,7 +299,11 @@ class ClusterAddress:
         except OSError:
             return None  # the next round asks again
         self._note_excess(sum(map(len, ports.values())), most)
-        ports = merge_ports(ports, reported.ports, self._list_unsettled(), most)
+        frozen = self._list_unsettled()
+        if omit_fleeting and ports != self._scanned:
+            frozen |= find_fleeting(ports, self._scanned, state.listeners.find_told(state.view))
+        self._scanned = ports
+        ports = merge_ports(ports, reported.ports, frozen, most)
         leaving = {port for its in moving.list_all() if not its.source for port in its.ports}
         parts = ports, tuple(sorted(leaving)[:most]), tuple(self._paths[: most // PORTS_PER_PATH])
         # An operation that is still on its way may undo what the state says.
@@ -470,6 +538,7 @@ class ClusterAddress:
         # Each node of a large cluster would otherwise follow the loads of all.
         weighs = self._cluster.size <= FEW or state.view.init_node == self._cluster.node
         loads, living = self._list_loads() if weighs else {}, frozenset(state.view.alive)
+        state, balanced = self._misses.complete(state), {}
         for address, servers in state.addresses.find_all(self._initial).items():
             if address not in self._served:
                 continue
@@ -479,3 +548,6 @@ class ClusterAddress:
             }
             with self._alone(address):
                 self._served[address].balance(wanted, living, loads)
+            balanced[address] = {one.number for one in wanted if wanted[one] and one.may_be_quiet}
+        self._balanced = balanced
+        self.write_table()

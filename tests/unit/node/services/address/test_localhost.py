@@ -9,11 +9,12 @@ import pytest
 
 from ssi.common.addresses import LOOPBACKS, is_ipv6, loopback_alias, pack
 from ssi.common.nodes import MAX_NODE
-from ssi.node.cluster.state.listeners import ALL, Listeners, Listening, Port, Protocol
+from ssi.node.cluster.state.listeners import ALL, EVERY_PORT, Listeners, Listening, Port, Protocol
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Node, NodeState, View
 from ssi.node.services.address.hosts import add_name
-from ssi.node.services.address.localhost import MOVING, choose_servers
+from ssi.node.services.address.localhost import MOVING, Mark, choose_marks, choose_servers
+from ssi.node.services.address.ports import find_fleeting
 
 PORT = Port(Protocol.TCP, 80)
 
@@ -46,6 +47,21 @@ def test_chooses_a_server(serving: set[int], leaving: set[int], chosen: list[int
     )
     state = State(view=view, listeners=listeners)
     assert [dict(choose_servers(state, n, "::1")).get(PORT) for n in nodes] == chosen
+
+
+def test_only_a_new_quiet_port_needs_a_second_scan() -> None:
+    new, old, told = (Port(Protocol.TCP, number) for number in (40000, 40001, 40002))
+    now = {ALL: (PORT, new, old, told, Port(Protocol.UDP, 40003))}
+    assert find_fleeting(now, {ALL: (old,)}, {told.number}) == {new}
+    assert not find_fleeting(now, {}, {EVERY_PORT})
+
+
+def test_the_director_asks_for_a_port_that_any_address_of_the_family_lacks() -> None:
+    state = State(view=View(1, {1: Node(NodeState.UP, "life", 0.0)}, 1, "life"))
+    balanced = {"192.168.50.200": {40000, 40001}, "192.168.50.201": {40000}, "fd00::1": {40002}}
+    marks = {(Mark.BALANCED, 40000, False), (Mark.BALANCED, 40002, True)}
+    assert {*choose_marks(state, 1, set(), balanced)} == marks
+    assert {port for _, port, _ in choose_marks(state, 2, set(), balanced)} == {EVERY_PORT}
 
 
 def test_the_name_follows_the_address_but_yields_to_a_user() -> None:

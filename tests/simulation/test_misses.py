@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Quiet listeners and their clients: ssid's own Misses and Cluster, with a model of the kernel.
+
+As on one Linux, a client must reach each listener whose listen() has returned.
+"""
+
+import asyncio
+import os
+import random
+from types import SimpleNamespace
+from unittest import mock
+
+import pytest
+
+from simulation.group import Daemon, Ring
+from simulation.world import Loop
+from ssi.common import wire
+from ssi.common.changes import Changes
+from ssi.common.errors import NodeLost
+from ssi.common.hostmessages import Died
+from ssi.node.cluster import cluster as module
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.listeners import (
+    ALL,
+    EVERY_PORT,
+    MAX_WATCHED,
+    Listen,
+    Listening,
+    Port,
+    Protocol,
+)
+from ssi.node.services.address.localhost import Mark, choose_marks, choose_servers
+from ssi.node.services.address.misses import Misses
+from ssi.node.services.address.watching import EVERY_S, ROUND_S
+
+SEED = int(os.environ.get("SIMULATION_SEED", "0"))
+RUNS = int(os.environ.get("SIMULATION_RUNS", "10"))
+PORTS = range(40000, 40060)
+
+
+class Node(Daemon):
+    """A kernel, and what Misses needs of ssid. No scan runs: only a miss finds a quiet listener."""
+
+    def __init__(self, world, cluster):
+        self._ring, self._node, self._inbox = world, cluster.node, []
+        self.cluster, cluster._group = cluster, self
+        self.ports, self.handlers, self.tables = set(), {}, Changes()
+        self.is_silent = False
+        self._start()
+        cluster.on_change.append(lambda *_: self.write_table())
+
+    def _start(self):
+        self._written = None
+        self.misses = Misses(self.cluster, Rpc(self.cluster, self), self, self)
+        self.write_table()
+        self.task = self._ring.tasks.create_task(self.misses.run())
+
+    def restart(self):
+        self.task.cancel()
+        self.cluster.has_predecessor = True
+        self._start()
+
+    # -- the network
+
+    def send(self, data):
+        is_stuck = any(node.is_silent for node in self._ring.daemons.values())
+        return not is_stuck and super().send(data)
+
+    def post(self, *event):
+        if not self._inbox:
+            asyncio.get_running_loop().call_later(self._ring.choose_delay(), self.cluster._dispatch)
+        self._inbox.append(event)
+
+    def serve(self, *entries):
+        self.handlers.update(entries)
+
+    async def ask(self, node, request, **_):
+        self._ring.requests += 1
+        await asyncio.sleep(self._ring.choose_delay())
+        other = self._ring.daemons.get(node)
+        if not other or other.is_silent:
+            raise NodeLost("no connection")
+        call = SimpleNamespace(payload=wire.decode(wire.encode(request)))
+        return await other.handlers[request.KIND](call)
+
+    # -- ssid
+
+    def _scan(self):
+        ports = tuple(Port(Protocol.TCP, port) for port in sorted(self.ports))
+        return self._node, self.cluster.boot, {ALL: ports}
+
+    async def report_all(self):
+        self.cluster.propose(Listen(*self._scan()))
+
+    async def list_unreported(self):
+        return Listening(*self._scan())
+
+    async def rebalance(self):
+        self.write_table()
+
+    def write_table(self):
+        state = self.misses.complete(self.cluster.state)
+        if self._written == (state, self.misses.trusted):
+            return
+        self._written = state, self.misses.trusted
+        self.marks = {*choose_marks(state, self._node, self.misses.trusted, {})}
+        self.servers = {one.number: node for one, node in choose_servers(state, self._node, "::1")}
+        self.tables.notify()
+
+    # -- the kernel
+
+    def has_mark(self, mark, port):
+        return any((mark, one, False) in self.marks for one in (port, EVERY_PORT))
+
+    async def listen(self, port):
+        self.ports.add(port)
+        if self.has_mark(Mark.TOLD, port):
+            await self.cluster.commit(Listen(*self._scan()), timeout_s=5)
+
+    async def connect(self, port):
+        """Return the server's node, or None for a refusal."""
+        if port in self.ports:
+            return self._node
+        async with asyncio.timeout(2 * ROUND_S + 0.1):
+            while port not in self.servers and not self.has_mark(Mark.TRUSTED, port):
+                asyncio.get_running_loop().call_soon(self.misses.note, {port})
+                await self.tables.wait()
+        return self.servers.get(port)
+
+
+class World(Ring):
+    def __init__(self, seed, tasks):
+        super().__init__(4)
+        self.random, self.tasks, self.requests = random.Random(seed), tasks, 0
+        self.daemons = {number: Node(self, one.cluster) for number, one in self.daemons.items()}
+
+    def choose_delay(self):
+        return self.random.choice([0.001, 0.01, 0.1]) * self.random.random()
+
+    def choose_node(self):
+        return self.random.choice([*self.daemons.values()])
+
+    def kill(self, node):
+        self.daemons.pop(node).task.cancel()
+        self._change(left=frozenset({node}))
+        self.deliver(module.Cluster._on_died, Died(node, str(node), left=False))
+
+    def is_quiet(self):
+        return not any(node.has_mark(Mark.TOLD, EVERY_PORT) for node in self.daemons.values())
+
+
+def simulate(story, seed=SEED):
+    async def run():
+        async with asyncio.TaskGroup() as tasks:
+            world = World(seed, tasks)
+            await story(world)
+            for node in world.daemons.values():
+                node.task.cancel()
+
+    no_files = mock.patch.multiple(module, replace_file=lambda *_: None, _read_saved=lambda: None)
+    with no_files, asyncio.Runner(loop_factory=Loop) as runner:
+        runner.run(run())
+
+
+@pytest.mark.parametrize("seed", range(SEED, SEED + RUNS))
+def test_a_client_reaches_each_listener(seed):
+    async def use(world, port, span_s):
+        server, client = world.choose_node(), world.daemons[world.random.choice([1, 2])]
+        await asyncio.sleep(span_s * world.random.random())
+        if world.random.random() < 0.7:
+            world.tasks.create_task(client.connect(port))
+            await asyncio.sleep(world.choose_delay() * world.random.choice([1, 3, 30 * span_s]))
+        await server.listen(port)
+        assert await client.connect(port) == server.cluster.node
+
+    async def restart(world, span_s):
+        await asyncio.sleep(span_s * world.random.random())
+        world.choose_node().restart()
+
+    async def story(world):
+        span_s = world.random.choice([5, 50, 500])
+        await asyncio.gather(restart(world, span_s), *(use(world, one, span_s) for one in PORTS))
+        await asyncio.sleep(2 * EVERY_S)
+        assert world.is_quiet()
+
+    simulate(story, seed)
+
+
+def test_refusals_ask_seldom():
+    async def story(world):
+        client, nodes = world.daemons[1], len(world.daemons)
+        for _ in range(10):
+            assert await client.connect(PORTS[0]) is None
+        assert world.requests == nodes
+        for port in range(50000, 60000):
+            assert await client.connect(port) is None
+        assert world.requests == (MAX_WATCHED + 2) * nodes
+        assert not world.is_quiet()
+        client.restart()
+        await asyncio.sleep(1)
+        assert world.is_quiet()
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("dies", [False, True])
+def test_a_silent_node_delays_clients_once_and_hides_only_its_own_listeners(dies):
+    async def story(world):
+        client, server, _, silent = world.daemons.values()
+        await server.listen(40000)
+        await silent.listen(40001)
+        silent.is_silent = True
+        assert await client.connect(40000) == 2
+        assert await client.connect(40002) is None
+        await asyncio.sleep(3 * EVERY_S)
+        assert client.has_mark(Mark.TRUSTED, 40003)
+        silent.is_silent = False
+        if dies:
+            world.kill(4)
+        await asyncio.sleep(2 * EVERY_S)
+        assert world.is_quiet()
+        assert await client.connect(40000) == 2
+        assert await client.connect(40001) == (None if dies else 4)
+
+    simulate(story)
