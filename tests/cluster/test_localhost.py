@@ -205,7 +205,7 @@ def test_a_quiet_listener_is_found_at_an_ipv6_address_of_the_cluster(trio: Clust
             wait_until(lambda: ask(trio, 3, f"tcp {address} 7106")[:5] == "node2", "it is served")
         test_a_quiet_listener_is_found(trio, address, 2, 3)
     finally:
-        trio.run(1, "sed", "-i", f"/{address}/d", "/etc/cvip.conf")
+        trio.run(1, "rm", "/etc/cvip.conf")
 
 
 # The commands of `onnode` outlive their node's ssid.

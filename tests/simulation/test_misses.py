@@ -173,13 +173,27 @@ def test_a_client_reaches_each_listener(seed):
         await server.listen(port)
         assert await client.connect(port) == server.cluster.node
 
+    async def check_trust(world):
+        node, other = world.daemons[1], world.daemons[2]
+        while True:
+            await other.tables.wait()
+            assert all(other.has_mark(Mark.TOLD, port) for port in node.misses.trusted)
+
+    async def probe(world, span_s):
+        for port in range(50000, 50010):
+            await asyncio.sleep(span_s * world.random.random() / 5)
+            assert await world.daemons[1].connect(port) is None
+
     async def restart(world, span_s):
         await asyncio.sleep(span_s * world.random.random())
         world.choose_node().restart()
 
     async def story(world):
         span_s = world.random.choice([5, 50, 500])
-        await asyncio.gather(restart(world, span_s), *(use(world, one, span_s) for one in PORTS))
+        checking = world.tasks.create_task(check_trust(world))
+        uses = (use(world, port, span_s) for port in PORTS)
+        await asyncio.gather(restart(world, span_s), probe(world, span_s), *uses)
+        checking.cancel()
         await asyncio.sleep(2 * EVERY_S)
         assert world.is_quiet()
 
