@@ -4,10 +4,8 @@
 ORACLE_SEED and ORACLE_RUNS choose other sequences for the long test.
 """
 
-import contextlib
 import fcntl
 import itertools
-import json
 import os
 import secrets
 
@@ -15,9 +13,8 @@ import pytest
 from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as st
 
-from ssi.host.paths import TOP
+from support.filecalls import calling, wait_for_return
 
-PROGRAM = TOP / "tests/programs/filecalls.py"
 IMMUTABLE, APPEND_ONLY = 0x10, 0x20
 
 
@@ -84,28 +81,6 @@ KNOWN = {
 """What one process does, and then the other. Each sequence has once given different results."""
 
 
-class Caller:
-    def __init__(self, process):
-        self._process = process
-
-    def send(self, *call, user=0):
-        os.write(self._process.stdin.fileno(), json.dumps([user, *call]).encode() + b"\n")
-
-    def receive(self):
-        return json.loads(self._process.stdout.readline())
-
-    def __call__(self, *call, user=0):
-        self.send(*call, user=user)
-        return self.receive()
-
-
-@contextlib.contextmanager
-def calling(cluster, *nodes):
-    with contextlib.ExitStack() as stack:
-        started = [cluster.start(node, "python3", "-Sc", PROGRAM.read_text()) for node in nodes]
-        yield [Caller(stack.enter_context(one)) for one in started]
-
-
 @pytest.fixture
 def pairs(trio):
     with calling(trio, 1, 1, 1, 2) as callers:
@@ -151,6 +126,47 @@ def test_random_calls(pairs, runs):
     @given(st.integers(1, 60).flatmap(lambda size: st.lists(STEP, min_size=size, max_size=size)))
     def check(steps):
         compare(pairs, steps)
+
+    check()
+
+
+RANGE = st.tuples(
+    st.just("lock_range"),
+    among(10, 11),
+    among("SETLK", "OFD_SETLK"),
+    among("WR", "RD", "RD", "UN"),
+    st.integers(0, 7),
+    among(1, 1, 2, 3, 0),
+)
+REOPEN = [("open_as", fd, "f", os.O_RDWR) for fd in (10, 11)]
+TURN = st.tuples(st.lists(RANGE, min_size=1, max_size=8), among([], REOPEN[:1], REOPEN))
+"""The locks of one process in a row, and the files that the process closes afterwards."""
+
+
+@pytest.mark.parametrize(
+    "runs",
+    [pytest.param(3, marks=pytest.mark.short), int(os.environ.get("ORACLE_RUNS", "300")) // 10],
+)
+def test_random_locks(trio, pairs, runs):
+    """On one node the kernel's own table decides. On two, the locks go to dlm_controld and back."""
+
+    def both(who, *call):
+        right, found = (pair[who](*call) for pair in pairs)
+        assert found == right, call
+
+    @seed(int(os.environ.get("ORACLE_SEED", "1")))
+    @settings(max_examples=runs, database=None, suppress_health_check=list(HealthCheck))
+    @given(st.lists(TURN, min_size=6, max_size=6))
+    def check(turns):
+        for pair in pairs:
+            begin(pair)
+        for who in 0, 1:
+            both(who, *REOPEN[1])
+        for who, (locks, closes) in zip(itertools.cycle((0, 1)), turns):
+            for call in (*locks, ("map_locks", 10), *closes):
+                both(who, *call)
+            if closes == REOPEN:
+                wait_for_return(trio, pairs[1][1 - who])
 
     check()
 

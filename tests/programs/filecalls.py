@@ -16,16 +16,20 @@ import stat
 import struct
 import sys
 import termios
+import threading
 import time
 import zlib
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 ROOT, LINKS = os.open("/", os.O_RDONLY), os.open("/proc/self/fd", os.O_RDONLY)
 AT_FDCWD, GETFLAGS, SETFLAGS = -100, 0x80086601, 0x40086602
+SYS_FCNTL = "72"
 FLOCK = struct.Struct("hhqqi4x")
 FILES = "/a/f", "/a/b/f", "/c/f", "/f"
 DIRECTORIES = "/a", "/a/b", "/c"
 FDS = 10, 11, 12, 13
+KINDS = {"RD": fcntl.F_RDLCK, "WR": fcntl.F_WRLCK, "UN": fcntl.F_UNLCK}
+THREADS, RESULTS = [], []
 
 
 def checked(result):
@@ -113,7 +117,70 @@ def set_flags(fd, flags):
 
 
 def lock(fd, command, kind, whence):
-    return FLOCK.unpack(fcntl.fcntl(fd, command, FLOCK.pack(kind, whence, 0, 10, 0)))[:4]
+    """Of a conflicting lock, only its presence is certain: there may be several."""
+    found = FLOCK.unpack(fcntl.fcntl(fd, command, FLOCK.pack(kind, whence, 0, 10, 0)))
+    return found[0] != fcntl.F_UNLCK
+
+
+def call_fcntl(fd, command, kind, start, size):
+    """Python's own function would hide EINTR."""
+    record = ctypes.create_string_buffer(FLOCK.pack(KINDS[kind], os.SEEK_SET, start, size, 0))
+    checked(LIBC.fcntl(fd, getattr(fcntl, f"F_{command}"), record))
+    return FLOCK.unpack_from(record)
+
+
+def lock_range(fd, command, kind, start, size=1):
+    call_fcntl(fd, command, kind, start, size)
+
+
+def lock_many(fd, count):
+    for number in range(count):
+        lock_range(fd, "SETLK", "WR", 2 * number)
+
+
+def count_packets():
+    with open("/sys/class/net/vec0/statistics/tx_packets") as file:
+        return int(file.read())
+
+
+def lock_anew(name, count):
+    """Return how many packets the node has sent meanwhile."""
+    before = count_packets()
+    for _ in range(count):
+        with open(name, "r+b", buffering=0) as file:
+            fcntl.lockf(file, fcntl.LOCK_EX)
+    return count_packets() - before
+
+
+def find_lock(fd, command, kind, start):
+    found, _, *place = call_fcntl(fd, command, kind, start, 1)
+    return next(name for name, number in KINDS.items() if number == found), *place
+
+
+def map_locks(fd):
+    questions = ("GETLK", "WR"), ("OFD_GETLK", "WR"), ("OFD_GETLK", "UN")
+    return [[find_lock(fd, *one, start)[0] for start in range(10)] for one in questions]
+
+
+def in_thread(name, *args):
+    """Return when the call waits in fcntl, or has ended."""
+    thread = threading.Thread(
+        target=lambda: RESULTS.append(attempt(CALLS[name], *args)), daemon=True
+    )
+    THREADS.append(thread)
+    thread.start()
+    while thread.is_alive() and attempt(name_call, thread) != SYS_FCNTL:
+        time.sleep(0.01)
+
+
+def name_call(thread):
+    with open(f"/proc/self/task/{thread.native_id}/syscall") as file:
+        return file.read().split()[0]
+
+
+def signal_thread(number):
+    signal.signal(signal.SIGUSR1, lambda *_: None)
+    signal.pthread_kill(THREADS[number].ident, signal.SIGUSR1)
 
 
 def store(fd):
@@ -153,7 +220,7 @@ def count_records(name, size):
         return sum(one == one[:1] * size for one in iter(lambda: file.read(size), b""))
 
 
-PLAIN = "chdir chmod chown getcwd link lseek mkdir readlink rmdir symlink truncate unlink"
+PLAIN = "chdir chmod chown getcwd getpid link lseek mkdir readlink rmdir symlink truncate unlink"
 OWN = (
     enter,
     populate,
@@ -165,6 +232,13 @@ OWN = (
     get_flags,
     set_flags,
     lock,
+    lock_range,
+    lock_many,
+    lock_anew,
+    find_lock,
+    map_locks,
+    in_thread,
+    signal_thread,
     store,
     name_directory,
     replace,
@@ -176,6 +250,9 @@ OWN = (
 CALLS = {
     **{name: getattr(os, name) for name in PLAIN.split()},
     **{one.__name__: one for one in OWN},
+    "let_move": lambda: os.close(LINKS),
+    "results": lambda: RESULTS,
+    "inode": lambda fd: os.fstat(fd).st_ino,
     "is_removed": lambda: not os.stat(".").st_nlink,
     "rename": lambda old, new, flags: checked(
         LIBC.renameat2(AT_FDCWD, old.encode(), AT_FDCWD, new.encode(), flags)
@@ -204,9 +281,14 @@ def attempt(call, *args):
         return str(error)
 
 
+def become(user):
+    if user != os.geteuid():  # the C library interrupts all threads for a change
+        os.seteuid(user)
+
+
 os.umask(0)
 for line in sys.stdin:
     user, called, *arguments = json.loads(line)
-    os.seteuid(user)
+    become(user)
     print(json.dumps(attempt(CALLS[called], *arguments)), flush=True)
-    os.seteuid(0)
+    become(0)

@@ -23,6 +23,7 @@ ADMITS: dict[str, Collection[str]] = {
     "append": (),
     "flock": (),
     "lockf": (),
+    "sqlite": (),
     "mapping": (),
     "segment": CARRIED,
     "pipeline": CARRIED,

@@ -13,7 +13,7 @@ from soak.admission import CARRIED, DEATHS, SKEW_S, is_admitted, is_hit
 from soak.history import FAILED, ODD, OK, WRONG, Beat, Fault, Operation, clock
 
 WORD = re.compile(r"<[\w.]+-\d+-\d+>")
-COUNTERS = {"flock": (), "lockf": (), "mapping": DEATHS, "segment": CARRIED}
+COUNTERS = {"flock": (), "lockf": (), "sqlite": (), "mapping": DEATHS, "segment": CARRIED}
 """The faults that may set each counter back."""
 CHANNELS = ("fifo", "unix", "msg", "mq")
 

@@ -25,7 +25,7 @@ useradd {USER}
 packages=$(python3 -c 'import site; print(site.getsitepackages()[0])')
 mkdir -p "$packages"; tar -xzoC "$packages"; python3 -m compileall -q "$packages/soak"
 mkdir -m 777 {SHARED}; cd {SHARED}; umask 0
-mkfifo $(seq -f fifo.%g {len(NODES)}); touch append served flock lockf keepalive respawn
+mkfifo $(seq -f fifo.%g {len(NODES)}); touch append served flock lockf sqlite keepalive respawn
 printf '%s\\n' 'path = /usr/bin/python3' 'args = -m soak.node.services keepalive' \\
     'user = {USER}' 'error_limit = 1000' >/etc/soak-server
 echo 'soak:2345:respawn:/usr/bin/python3 -m soak.node.services respawn' >>/etc/inittab.ssi

@@ -3,15 +3,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import fcntl
 import mmap
 import os
+import sqlite3
 import struct
 import time
 
 from soak.node.places import SHARED
-from soak.node.worker import Worker, call
+from soak.node.worker import Worker, Wrong, call, expect
 
 KEY = 0x50AC00
 IPC_CREAT, IPC_NOWAIT, SEM_UNDO = 0o1000, 0o4000, 0x1000
@@ -41,6 +43,21 @@ def count_in_file(worker: Worker) -> list[int]:
         time.sleep(HOLD_S)
         os.pwrite(file.fileno(), value.to_bytes(8), 0)
         os.fsync(file.fileno())
+    return [value]
+
+
+def count_rows(worker: Worker) -> list[int]:
+    """Add a row in a transaction that lasts long enough for its locks to change their place."""
+    worker.step("check a database and insert")
+    opened = sqlite3.connect(SHARED / "sqlite", timeout=3600, isolation_level=None)
+    with contextlib.closing(opened) as database:
+        database.execute("BEGIN IMMEDIATE")
+        database.execute("CREATE TABLE IF NOT EXISTS rows (value PRIMARY KEY)")
+        expect(database.execute("PRAGMA integrity_check").fetchall(), [("ok",)], Wrong)
+        [(value,)] = database.execute("SELECT count(*) + 1 FROM rows")
+        database.execute("INSERT INTO rows VALUES (?)", (value,))
+        time.sleep(worker.random.uniform(0, 2))
+        database.execute("COMMIT")
     return [value]
 
 

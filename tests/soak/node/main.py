@@ -26,6 +26,7 @@ WORKLOADS: dict[str, tuple[Action, float]] = {
     "append": (counters.append, 1),
     "flock": (counters.count_in_file, 1.5),
     "lockf": (counters.count_in_file, 1.5),
+    "sqlite": (counters.count_rows, 8),
     "mapping": (counters.count_in_mapping, 2),
     "segment": (counters.count_in_segment, 3),
     "fifo": (channels.send_fifo, 3),

@@ -130,7 +130,7 @@ def test_the_checks_cover_each_counter_and_channel():
     operations = [at(0, "1", workload=name) for name in checks.COUNTERS] * 2
     operations += [at(0, A, workload=f"{name}-in") for name in checks.CHANNELS] * 2
     operations += [at(0, B, workload=name) for name in checks.CHANNELS]
-    assert len(list(checks.check_operations(operations, []))) == 8
+    assert len(list(checks.check_operations(operations, []))) == 9
     assert len(list(checks.check_channels(operations, []))) == 4
 
 
