@@ -149,14 +149,48 @@ def cross_parent_and_child(monkeypatch):
     monkeypatch.setattr(Inspection, "_check_relatives", lambda *_: None)
 
 
+# These faults need an order of events that `one_process` seldom has, so each gets its own story.
+
+
+async def begin_away(world):
+    story = Story(world)
+    await story.begin(by_onnode=True)
+    await story.settle()
+    return story
+
+
+async def killed_while_stopped(world):
+    story = await begin_away(world)
+    story.stop()
+    await story.settle()
+    story.home.kill_ssid()
+    story.kill_copy(PID)
+    await story.finish()
+
+
+async def child_left_in_the_group(world):
+    story = await begin_away(world)
+    story.fork(PID)
+    await story.finish(parent_first=True)
+
+
+async def signals_during_a_move(world):
+    story = await begin_away(world)
+    story.move(PID, world.nodes[3])
+    for _ in range(20):
+        await asyncio.sleep(0.01)
+        story.signal_by_ssid(PID, story.home, 0)
+    await story.finish()
+
+
 FORMER_FAULTS = {
     cross_parent_and_child: (parent_and_child, "the parent has"),
     ask_only_once: (one_process, "the process is not found|a signal is lost|survived"),
     answer_too_early: (one_process, "the parent has|a signal is lost|a record is left|hangs"),
-    wake_no_ghost: (one_process, "the parent has not heard"),
+    wake_no_ghost: (killed_while_stopped, "the parent has not heard"),
     miss_a_stand_ins_end: (parent_and_child, "the parent has|held for ever|record is left"),
-    report_no_groups: (one_process, "a signal is lost"),
-    signal_the_frozen_copy: (one_process, "a signal is lost|survived"),
+    report_no_groups: (child_left_in_the_group, "a signal is lost"),
+    signal_the_frozen_copy: (signals_during_a_move, "a signal is lost|survived"),
 }
 
 
