@@ -8,6 +8,7 @@ import signal
 
 import pytest
 
+from simulation.ghost import GhostProgram
 from simulation.kernel import PID, ROOT, STOPPED
 from simulation.outcomes import DEATHS, ENDS, HOME, MOVES, POINTS, SOURCE, STAYS, TARGET, WAYS
 from simulation.story import EXITED, Story
@@ -388,6 +389,53 @@ def test_a_parent_hears_the_true_end_of_a_child_that_has_lost_its_tie(loss, then
         story.exit(child)
         await story.settle()
         assert story.world.exits[child] == [EXITED]
+
+    run(play)
+
+
+@pytest.mark.parametrize("loss", ["nothing", "home", "reboot"])
+def test_a_parent_keeps_a_child_whose_body_has_another_pid(loss):
+    """The child runs `onnode` for its parent's node, where its placeholder has the PID."""
+
+    async def play(story, nodes):
+        await move(story, PID, 2)
+        child = story.fork(PID)
+        await move(story, PID, 1)
+        story.world.starts = 0
+        GhostProgram(nodes[2].processes[child], 1, "true")
+        await asyncio.sleep(5)
+        [body] = (nodes[1].processes[one.pid] for one in nodes[1].ssid.table.bodies.all)
+        assert body.pid != child
+        if loss != "nothing":
+            nodes[2].crash(reboots=loss == "reboot")
+        nodes[1].kill_ssid()
+        await asyncio.sleep(20)
+        assert not story.world.exits[child]
+        for node in nodes[1], nodes[3]:
+            story.signal_by_ssid(child, node, 0)
+        await asyncio.sleep(2)
+        assert len(body.received) == 2
+        story.statuses[child].add(EXITED)
+        body.end(EXITED)
+        await story.settle()
+        assert story.world.exits[child] == [EXITED]
+
+    run(play)
+
+
+def test_a_signal_reaches_the_end_of_a_chain_that_returns_home():
+    async def play(story, nodes):
+        await move(story, PID, 2)
+        story.world.starts = 0
+        GhostProgram(nodes[2].processes[PID], 1, "true")
+        await asyncio.sleep(5)
+        [body] = (nodes[1].processes[one.pid] for one in nodes[1].ssid.table.bodies.all)
+        for node in nodes.values():
+            story.signal_by_ssid(PID, node, 0)
+        await asyncio.sleep(2)
+        assert len(body.received) == 3
+        story.statuses[PID].add(EXITED)
+        body.end(EXITED)
 
     run(play)
 

@@ -67,6 +67,7 @@ class Births:
             devices=request.devices,
             handles=handles,
             twins=twins,
+            ghost_pid=request.caller.pid,
         )
 
     async def _start(

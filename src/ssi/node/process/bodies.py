@@ -352,12 +352,12 @@ class Bodies(Driver[Body]):
         for body in self.cells:
             if (
                 body.now.runs
-                and origin_of(body.now.pid) == node
+                and origin_of(body.now.known_as) == node
                 and (body.now.held or not body.now.home)
             ):
                 with contextlib.suppress(ProcessLookupError):
                     uid = self._kernel.read_caller(body.now.pid).uids[0]
-                    ours.append(messages.HoldGhost(body.now.id, body.now.pid, uid))
+                    ours.append(messages.HoldGhost(body.now.id, body.now.known_as, uid))
                     self.apply(body, life.on_home, node)
         return ours
 

@@ -11,7 +11,7 @@ import os
 import signal
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from ssi.common.errors import NodeLost
 from ssi.node.base.caller import MAX_PID, read_caller, read_memory
@@ -130,6 +130,7 @@ class Foreign:
         async def pass_on(request: R, call: Call) -> Reply:
             if isinstance(request, Signal) and self._is_another(request):
                 return NOBODY
+            request = self._readdress(request, call)
             if isinstance(request, Signal) and (reply := await self._await_move(request)):
                 return reply
             # A starting ghost may be stopped, so `_ask_started` waits for it, with a timeout.
@@ -154,6 +155,22 @@ class Foreign:
             return dataclasses.replace(reply, node=self._locator.node)
 
         return pass_on
+
+    def _readdress(self, request: R, call: Call) -> R:
+        """Address a signal to the local body, if that has got another PID than its ghost.
+
+        The ghost or placeholder that has the PID here would pass the signal back for ever.
+        """
+        asked: Inquiry = request
+        if type(asked) is Signal and not asked.group:
+            pid = asked.pid
+            homes = {call.node} if self._rpc.is_up(origin_of(pid)) else {call.node, 0}
+            for body in self._locator.bodies:
+                if body.ghost_pid == pid != body.pid and body.runs and body.home in homes:
+                    sending = dataclasses.replace(asked.sending, pid=body.pid)
+                    new = dataclasses.replace(asked, pid=body.pid, sending=sending, start_time=0)
+                    return cast("R", new)
+        return request
 
     async def _ask_around(self, request: Inquiry, there: Reply, call: Call) -> Reply:
         """Return the reply for a ghost, whose node has given the reply `there`."""

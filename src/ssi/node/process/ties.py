@@ -93,7 +93,8 @@ class Witness:
         self._kernel = locator.kernel
         self._held = held
         self._tasks = Tasks()
-        self._watched: set[tuple[int, int]] = set()
+        self._watched: dict[tuple[int, int], int] = {}
+        """The local PIDs of sought children: a body may have another PID than its ghost."""
         self._ends: dict[tuple[int, int], int] = {}
         """The wait statuses of sought children, by the PIDs of parent and child."""
         self._moved: collections.deque[int] = collections.deque(maxlen=REMEMBERED)
@@ -121,7 +122,7 @@ class Witness:
         if locator.transit_of(pid) & (Transit.EXPECTED | Transit.COPY):
             return Sighting(Clue.EXISTS)
         if key in self._watched:
-            return self._look_at_living(parent, pid)
+            return self._look_at_living(parent, self._watched[key])
         if (status := self._ghosts.held_ends.get(pid)) is not None:
             return Sighting(Clue.ENDED, status)
         return Sighting(Clue.NONE, moves=self._moved.count(pid))
@@ -145,11 +146,11 @@ class Witness:
 
     def _watch(self, parent: int, pid: int) -> None:
         """Begin to watch the child's body, or its process at home, if this node has either."""
-        bodies = self._locator.bodies.cells
-        body = next((b for b in bodies if b.now.pid == pid and b.now.phase is Phase.HERE), None)
+        here = (one for one in self._locator.bodies.cells if one.now.phase is Phase.HERE)
+        body = next((one for one in here if pid in {one.now.pid, one.now.known_as}), None)
         is_at_home = origin_of(pid) == self._locator.node and self._kernel.exists(pid)
         if body or (is_at_home and not self._is_proxy(pid)):
-            self._watched.add((parent, pid))
+            self._watched[parent, pid] = body.now.pid if body else pid
             self._tasks.spawn(self._keep_end(parent, pid, body))
 
     async def _keep_end(self, parent: int, pid: int, body: Cell[Body] | None) -> None:
@@ -159,7 +160,7 @@ class Witness:
                 await asyncio.sleep(KEPT_S)
                 del self._ends[parent, pid]
         finally:
-            self._watched.remove((parent, pid))
+            del self._watched[parent, pid]
 
     async def _wait_end(self, pid: int, body: Cell[Body] | None) -> int | None:
         """Return the child's wait status; None if its body has left."""

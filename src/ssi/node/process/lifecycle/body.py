@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from signal import SIGKILL
 from typing import Self
 
+from ssi.node.base.pids import origin_of
 from ssi.node.base.usage import Usage
 from ssi.node.process import messages
 from ssi.node.process.lifecycle.effects import Do, Send
@@ -77,6 +78,7 @@ class Body(Entry):
         "handles",
         "twins",
         "held",
+        "ghost_pid",
     )
 
     home: int
@@ -115,6 +117,8 @@ class Body(Entry):
     """How often each of the ghost's descriptors is open here."""
     twins: dict[int, list[int]] = field(default_factory=dict)
     """Duplicates of a descriptor: all are closed with it."""
+    ghost_pid: int = 0
+    """The PID of the ghost that has started the body here. The body may have got another."""
 
     change: int = CONTINUED
     """The last stop or continuation."""
@@ -144,6 +148,11 @@ class Body(Entry):
         return self.pid if self.runs else 0
 
     @property
+    def known_as(self) -> int:
+        """The PID by which its parent knows the process."""
+        return self.ghost_pid or self.pid
+
+    @property
     def is_new(self) -> bool:
         """Whether the body is starting or arriving."""
         return self.phase in {Phase.STARTING, Phase.ARRIVING}
@@ -168,7 +177,9 @@ class Body(Entry):
             return self
         body, has_died = self.follow(self.home, boots)
         if has_died:
-            body = replace(body, home=0, boot=(0, ""), hangs_up=True)
+            # A ghost that was a body itself has ended for its parent, and its PID is free again.
+            ghost_pid = body.ghost_pid if origin_of(body.ghost_pid) == body.home else 0
+            body = replace(body, home=0, boot=(0, ""), hangs_up=True, ghost_pid=ghost_pid)
         if body.route != (route := (body.home, bool(body.foreground))):
             body = replace(body, route=route).do(Do.ROUTE)
         return _finish(_report_closes(_report(_strike(body))))  # type: ignore[return-value]
