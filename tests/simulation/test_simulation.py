@@ -183,10 +183,21 @@ async def signals_during_a_move(world):
     await story.finish()
 
 
+async def restart_during_a_start(world):
+    story = Story(world)
+    await story.begin(by_onnode=True)
+    story.kill_ssid(PID, world.nodes[2], world.random.randint(1, 10))
+    story.signal_ghost(PID)
+    await story.finish()
+
+
 FORMER_FAULTS = {
     cross_parent_and_child: (parent_and_child, "the parent has"),
     ask_only_once: (one_process, "the process is not found|a signal is lost|survived"),
-    answer_too_early: (one_process, "the parent has|a signal is lost|a record is left|hangs"),
+    answer_too_early: (
+        restart_during_a_start,
+        "the parent has|a signal is lost|a record is left|hangs",
+    ),
     wake_no_ghost: (killed_while_stopped, "the parent has not heard"),
     miss_a_stand_ins_end: (parent_and_child, "the parent has|held for ever|record is left"),
     report_no_groups: (child_left_in_the_group, "a signal is lost"),
