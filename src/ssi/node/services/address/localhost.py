@@ -28,7 +28,7 @@ DEVICE = "/dev/localhost"
 MOVING = 255
 """Stands in place of a node: the kernel lets the port's clients wait."""
 
-_HEAD = struct.Struct("=IIII12s")
+_HEAD = struct.Struct("=III")
 _NEWS = struct.Struct("=QQ32H")
 _LOCALHOST_REPORTED = 0x4C70
 _LOCALHOST_FULL = 0x4C71
@@ -54,6 +54,12 @@ class News(Value):
     """The number of the last change whose caller waits."""
     missed: Set[int] = frozenset()
     """The ports for which clients wait."""
+
+
+def parse_news(data: bytes) -> News:
+    """Return the news; a kernel without quiet listeners sends only the counts."""
+    changed, awaited, *missed = _NEWS.unpack(data.ljust(_NEWS.size, b"\0"))
+    return News(changed, awaited, {*missed} - {0})
 
 
 Balanced = Mapping[str, Set[int]]
@@ -87,7 +93,7 @@ def choose_servers(state: State, own: int, address: str) -> Iterator[tuple[Port,
 
 
 def render_table(
-    state: State, own: int, addresses: Collection[str], marks: Iterator[Marked]
+    state: State, own: int, addresses: Collection[str], marks: Iterator[Marked], *, has_quiet: bool
 ) -> bytes:
     """Return the table for the kernel of node `own`; `addresses` are the cluster's."""
     ports = [
@@ -103,7 +109,9 @@ def render_table(
     paths = sorted((path, one.node) for one in others for path in one.paths)
     return b"".join(
         (
-            _HEAD.pack(own, len(addresses), len(ports), room, pack(loopback_alias(own, ipv6=True))),
+            _HEAD.pack(own, len(addresses), len(ports)),
+            struct.pack("=I", room) if has_quiet else b"",
+            pack(loopback_alias(own, ipv6=True))[:12],
             *((MAPPED + pack(address))[-16:] for address in addresses),
             struct.pack(f"={len(ports)}I", *ports),
             *(bytes([node]) + os.fsencode(path) + b"\0" for path, node in paths),
@@ -126,6 +134,8 @@ class Localhost:
             line.add_address(loopback_alias(node, ipv6=True), LOOPBACK)
         self.fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
         """Is readable when `read_news` has something new."""
+        self._has_quiet = len(os.read(self.fd, _NEWS.size)) == _NEWS.size
+        """A machine may still have a kernel without localhost-quiet.patch, which ignores marks."""
 
     def close(self) -> None:
         """Leave the table as it is; no server waits for ssid any more."""
@@ -133,8 +143,7 @@ class Localhost:
 
     def read_news(self) -> News:
         """Return the news, without waiting."""
-        changed, awaited, *missed = _NEWS.unpack(os.read(self.fd, _NEWS.size))
-        return News(changed, awaited, {*missed} - {0})
+        return parse_news(os.read(self.fd, _NEWS.size))
 
     def release(self, change: int, *, is_full: bool) -> None:
         """Let the servers up to this change return from listen() or bind(), or fail there."""
@@ -150,7 +159,8 @@ class Localhost:
             self._add_routes(living - (self._living or set()) - {self._node})
             addresses = state.addresses.find_all(self._initial)
             marks = choose_marks(state, self._node, trusted, balanced)
-            os.write(self.fd, render_table(state, self._node, addresses, marks))
+            table = render_table(state, self._node, addresses, marks, has_quiet=self._has_quiet)
+            os.write(self.fd, table)
             if self._living is None or self._living - living:
                 _end_orphans(living)
         except OSError as error:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import ipaddress
+import struct
 
 import pytest
 
@@ -13,7 +14,15 @@ from ssi.node.cluster.state.listeners import ALL, EVERY_PORT, Listeners, Listeni
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Node, NodeState, View
 from ssi.node.services.address.hosts import add_name
-from ssi.node.services.address.localhost import MOVING, Mark, choose_marks, choose_servers
+from ssi.node.services.address.localhost import (
+    MOVING,
+    Mark,
+    News,
+    choose_marks,
+    choose_servers,
+    parse_news,
+    render_table,
+)
 from ssi.node.services.address.ports import find_fleeting
 
 PORT = Port(Protocol.TCP, 80)
@@ -62,6 +71,16 @@ def test_the_director_asks_for_a_port_that_any_address_of_the_family_lacks() -> 
     marks = {(Mark.BALANCED, 40000, False), (Mark.BALANCED, 40002, True)}
     assert {*choose_marks(state, 1, set(), balanced)} == marks
     assert {port for _, port, _ in choose_marks(state, 2, set(), balanced)} == {EVERY_PORT}
+
+
+def test_an_older_kernel_has_no_misses_and_a_shorter_head() -> None:
+    counts = struct.pack("=QQ", 7, 5)
+    assert parse_news(counts) == News(7, 5)
+    assert parse_news(counts + struct.pack("=H62x", 40000)) == News(7, 5, {40000})
+    prefix = pack(loopback_alias(2, ipv6=True))
+    old, new = (render_table(State(), 2, (), iter(()), has_quiet=has) for has in (False, True))
+    assert old == struct.pack("=III12s", 2, 0, 0, prefix)
+    assert new == struct.pack("=IIII12s", 2, 0, 0, 1000, prefix)
 
 
 def test_the_name_follows_the_address_but_yields_to_a_user() -> None:
