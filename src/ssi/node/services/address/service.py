@@ -213,7 +213,6 @@ class ClusterAddress:
 
     def _close_localhost(self, localhost: Localhost) -> None:
         self._localhost = None
-        self._has_no_old_table.clear()
         localhost.close()
 
     def write_table(self) -> None:
@@ -233,7 +232,8 @@ class ClusterAddress:
         """Propose this node's servers, also the quiet ones."""
         await self._has_no_old_table.wait()
         await self._cluster.wait_known()
-        if self._localhost:
+        # Also after `run` has ended: no client is to wait until a leaving node is gone.
+        if self._localhost or self._served:
             self._propose(self._find_news())
 
     async def list_unreported(self) -> Listening:
