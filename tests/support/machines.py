@@ -107,7 +107,8 @@ class Machine:
             "-display",
             "none",
             "-accel",
-            "tcg",
+            # With a thread for each CPU, a guest that patches its code may run a stale int3.
+            "tcg,thread=single",
             "-smp",
             "2",
             "-cpu",
