@@ -29,7 +29,7 @@ from ssi.node.cluster.state.listeners import (
     Port,
     Protocol,
 )
-from ssi.node.services.address.localhost import Mark, choose_marks, choose_servers
+from ssi.node.services.address.localhost import MOVING, Mark, choose_marks, choose_servers
 from ssi.node.services.address.misses import Misses
 from ssi.node.services.address.watching import EVERY_S, ROUND_S
 
@@ -235,5 +235,19 @@ def test_a_silent_node_delays_clients_once_and_hides_only_its_own_listeners(dies
         assert world.is_quiet()
         assert await client.connect(40000) == 2
         assert await client.connect(40001) == (None if dies else 4)
+
+    simulate(story)
+
+
+def test_a_direct_answer_hides_nothing_that_its_node_has_reported():
+    async def story(world):
+        node, fixed = world.daemons[1], (Port(Protocol.TCP, 80),)
+        await node.cluster.commit(Listen(1, "1", {ALL: fixed}, leaving=fixed), timeout_s=5)
+        await node.listen(40000)
+        world.daemons[4].is_silent = True
+        assert await node.connect(40001) is None
+        state = node.misses.complete(node.cluster.state)
+        assert state.listeners.find(1, "1").ports == {ALL: fixed}, "the table's room counts these"
+        assert node.servers[80] == MOVING
 
     simulate(story)

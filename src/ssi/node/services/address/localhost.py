@@ -82,7 +82,9 @@ def choose_marks(state: State, own: int, trusted: Set[int], balanced: Balanced) 
 
 def choose_servers(state: State, own: int, address: str) -> Iterator[tuple[Port, int]]:
     """Yield each port of a loopback address, and its server if node `own` itself has none."""
-    leaving = {one.node: {*one.leaving} for one in state.listeners.list_living(state.view)}
+    leaving: dict[int, set[Port]] = {}
+    for one in state.listeners.list_living(state.view):
+        leaving.setdefault(one.node, set()).update(one.leaving)
     for port, nodes in state.listeners.find_nodes(state.view, address).items():
         staying = {node for node in nodes if port not in leaving[node]}
         # The source of a move holds the packets of its own clients until the move has ended.

@@ -84,7 +84,8 @@ class Misses:
         """Return the state with the ports of which only this node has heard."""
         if not self._unreported:
             return state
-        nodes = *self._unreported.values(), *state.listeners.nodes
+        # `find` takes a node's first entry, which must be its report.
+        nodes = *state.listeners.nodes, *self._unreported.values()
         listeners = dataclasses.replace(state.listeners, nodes=nodes)
         return dataclasses.replace(state, listeners=listeners)
 
