@@ -36,6 +36,7 @@ from ssi.node.services.address.watching import EVERY_S, ROUND_S
 SEED = int(os.environ.get("SIMULATION_SEED", "0"))
 RUNS = int(os.environ.get("SIMULATION_RUNS", "10"))
 PORTS = range(40000, 40060)
+MISS_S = 10  # MISS_TIME of the kernel
 
 
 class Node(Daemon):
@@ -117,11 +118,11 @@ class Node(Daemon):
         if self.has_mark(Mark.TOLD, port):
             await self.cluster.commit(Listen(*self._scan()), timeout_s=5)
 
-    async def connect(self, port):
+    async def connect(self, port, within_s=2 * ROUND_S + 0.1):
         """Return the server's node, or None for a refusal."""
         if port in self.ports:
             return self._node
-        async with asyncio.timeout(2 * ROUND_S + 0.1):
+        async with asyncio.timeout(within_s):
             while port not in self.servers and not self.has_mark(Mark.TRUSTED, port):
                 asyncio.get_running_loop().call_soon(self.misses.note, {port})
                 await self.tables.wait()
@@ -129,8 +130,8 @@ class Node(Daemon):
 
 
 class World(Ring):
-    def __init__(self, seed, tasks):
-        super().__init__(4)
+    def __init__(self, seed, tasks, size):
+        super().__init__(size)
         self.random, self.tasks, self.requests = random.Random(seed), tasks, 0
         self.daemons = {number: Node(self, one.cluster) for number, one in self.daemons.items()}
 
@@ -149,10 +150,10 @@ class World(Ring):
         return not any(node.has_mark(Mark.TOLD, EVERY_PORT) for node in self.daemons.values())
 
 
-def simulate(story, seed=SEED):
+def simulate(story, seed=SEED, size=4):
     async def run():
         async with asyncio.TaskGroup() as tasks:
-            world = World(seed, tasks)
+            world = World(seed, tasks, size)
             await story(world)
             for node in world.daemons.values():
                 node.task.cancel()
@@ -251,3 +252,12 @@ def test_a_direct_answer_hides_nothing_that_its_node_has_reported():
         assert node.servers[80] == MOVING
 
     simulate(story)
+
+
+def test_a_large_cluster_has_more_time_to_answer():
+    async def story(world):
+        world.choose_delay = lambda: 1.1 * ROUND_S
+        await world.daemons[2].listen(40000)
+        assert await world.daemons[1].connect(40000, MISS_S) == 2
+
+    simulate(story, size=40)

@@ -101,9 +101,10 @@ class Misses:
             if now.needs_round or now.wanted != self._proposed:
                 self._proposed = now.wanted
                 self._cluster.propose(Watch(self._cluster.node, self._cluster.boot, now.wanted))
+            round_s = now.allow_round_s(self._cluster.patience_s)
             if not now.needs_round:
                 await self._wait_news()
-            elif await wait_at_most(now.patience_s, self._ask_all(now.wanted)):
+            elif await wait_at_most(round_s, self._ask_all(now.wanted)):
                 self._step(Answered(now.wanted))
             else:
                 logger.info("a client waits for a node that does not report its ports")

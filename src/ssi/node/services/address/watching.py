@@ -11,7 +11,7 @@ from ssi.common.wire import Value
 from ssi.node.cluster.state.listeners import EVERY_PORT, MAX_WATCHED
 
 ROUND_S = 2.5
-"""A client waits for at most two rounds of this length."""
+"""A client waits for at most two rounds, which have this length in a small cluster."""
 
 OFTEN_S = 30.0
 """A node that misses more than MAX_WATCHED ports within this time watches every port."""
@@ -49,10 +49,12 @@ class Watching(Value):
         """Whether the nodes are to be asked for the wanted ports."""
         return not self.wanted <= self.answered
 
-    @property
-    def patience_s(self) -> float | None:
-        """How long the next round may take."""
-        return None if self.has_given_up else ROUND_S
+    def allow_round_s(self, operation_s: float) -> float | None:
+        """Return how long the next round may take: the watch is one operation, a report another."""
+        if self.has_given_up:
+            return None
+        # The first round stays short, because only the second asks directly.
+        return max(ROUND_S, 2 * operation_s) if self.wants_every else ROUND_S
 
 
 class Missed(Value):
