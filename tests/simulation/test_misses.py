@@ -47,6 +47,7 @@ class Node(Daemon):
         self.cluster, cluster._group = cluster, self
         self.ports, self.handlers, self.tables = set(), {}, Changes()
         self.is_silent = False
+        self.has_misses = True
         self._start()
         cluster.on_change.append(lambda *_: self.write_table())
 
@@ -54,7 +55,7 @@ class Node(Daemon):
         self._written = None
         self.misses = Misses(self.cluster, Rpc(self.cluster, self), self, self)
         self.write_table()
-        self.task = self._ring.tasks.create_task(self.misses.run())
+        self.task = self._ring.tasks.create_task(self.misses.run(has_misses=self.has_misses))
 
     def restart(self):
         self.task.cancel()
@@ -261,3 +262,19 @@ def test_a_large_cluster_has_more_time_to_answer():
         assert await world.daemons[1].connect(40000, MISS_S) == 2
 
     simulate(story, size=40)
+
+
+def test_a_kernel_without_misses_is_told_of_each_listener():
+    async def story(world):
+        old, server = world.daemons[1], world.daemons[2]
+        await server.listen(40000)
+        old.has_misses = False
+        old.restart()
+        await asyncio.sleep(10 * EVERY_S)
+        await server.listen(40001)
+        assert old.servers == {40000: 2, 40001: 2}
+        world.kill(1)
+        await asyncio.sleep(EVERY_S)
+        assert world.is_quiet()
+
+    simulate(story)

@@ -136,7 +136,7 @@ class Localhost:
             line.add_address(loopback_alias(node, ipv6=True), LOOPBACK)
         self.fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
         """Is readable when `read_news` has something new."""
-        self._has_quiet = len(os.read(self.fd, _NEWS.size)) == _NEWS.size
+        self.has_quiet = len(os.read(self.fd, _NEWS.size)) == _NEWS.size
         """A machine may still have a kernel without localhost-quiet.patch, which ignores marks."""
 
     def close(self) -> None:
@@ -161,7 +161,7 @@ class Localhost:
             self._add_routes(living - (self._living or set()) - {self._node})
             addresses = state.addresses.find_all(self._initial)
             marks = choose_marks(state, self._node, trusted, balanced)
-            table = render_table(state, self._node, addresses, marks, has_quiet=self._has_quiet)
+            table = render_table(state, self._node, addresses, marks, has_quiet=self.has_quiet)
             os.write(self.fd, table)
             if self._living is None or self._living - living:
                 _end_orphans(living)

@@ -94,8 +94,13 @@ class Misses:
         if ports:
             self._step(Missed(ports))
 
-    async def run(self) -> None:
-        """Ask until cancelled. The kernel must have a table of this ssid."""
+    async def run(self, *, has_misses: bool) -> None:
+        """Ask until cancelled. The kernel must have no table of an earlier ssid.
+
+        A kernel without misses refuses a client at once, so it must be told of each listener.
+        """
+        if not has_misses:
+            self._watching = Watching(wants_every=True, is_permanent=True)
         while True:
             now = self._watching
             if now.needs_round or now.wanted != self._proposed:

@@ -180,9 +180,10 @@ class ClusterAddress:
             except (OSError, SsiError) as error:
                 logger.error("the cluster's addresses: %s", error)
                 return
+            has_misses = localhost is not None and localhost.has_quiet
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._report_ports(localhost))
-                group.create_task(self._misses.run())
+                group.create_task(self._misses.run(has_misses=has_misses))
                 group.create_task(self._renew_connections())
                 group.create_task(keep_name(self._cluster, self._initial[0]))
                 group.create_task(self._follow())

@@ -28,6 +28,8 @@ class Watching(Value):
     missed: tuple[tuple[int, float], ...] = ()
     """The last ports, each with its time."""
     wants_every: bool = False
+    is_permanent: bool = False
+    """Whether the watch of every port never ends."""
     expiry_s: float | None = None
     """When the watch of every port ends."""
     answered: frozenset[int] = frozenset()
@@ -93,7 +95,7 @@ def step(now: Watching, event: Event, now_s: float) -> Watching:
                 now, missed=missed[-MAX_WATCHED:], wants_every=now.wants_every or is_often
             )
         case Answered(ports):
-            expiry_s = now_s + EVERY_S if ports == _EVERY else None
+            expiry_s = now_s + EVERY_S if ports == _EVERY and not now.is_permanent else None
             now = replace(now, answered=ports, expiry_s=expiry_s, has_given_up=False)
         case Unanswered(ports):
             # Each further port would wait for the same node.
