@@ -31,6 +31,7 @@ from ssi.node.cluster.state.listeners import (
 )
 from ssi.node.services.address.localhost import MOVING, Mark, choose_marks, choose_servers
 from ssi.node.services.address.misses import Misses
+from ssi.node.services.address.service import ClusterAddress
 from ssi.node.services.address.watching import EVERY_S, ROUND_S
 
 SEED = int(os.environ.get("SIMULATION_SEED", "0"))
@@ -276,5 +277,36 @@ def test_a_kernel_without_misses_is_told_of_each_listener():
         world.kill(1)
         await asyncio.sleep(EVERY_S)
         assert world.is_quiet()
+
+    simulate(story)
+
+
+class FailingAddress(ClusterAddress):
+    """The service of a restarted ssid that cannot set up its node."""
+
+    def __init__(self, node):
+        settings = SimpleNamespace(addresses=(), interface="")
+        super().__init__(settings, node.cluster, node, None, dict, SimpleNamespace())
+        self._may_have_table = True
+        self._has_no_old_table.clear()
+        self._node = node
+
+    async def _try_serving(self):
+        pass
+
+    def _write_last_table(self):
+        self._node.misses = self._misses
+        self._node.write_table()
+
+
+def test_no_client_waits_for_an_ssid_that_cannot_serve():
+    async def story(world):
+        client, failing = world.daemons[1], world.daemons[2]
+        assert await failing.connect(40000) is None
+        failing.task.cancel()
+        await FailingAddress(failing).run()
+        assert await client.connect(40001, ROUND_S / 2) is None
+        assert await failing.connect(40002, 0) is None
+        assert not client.has_mark(Mark.TOLD, 40000)
 
     simulate(story)

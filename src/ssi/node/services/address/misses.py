@@ -58,7 +58,7 @@ class Servers(Protocol):
 class Misses:
     """Carries out the decisions of watching.py.
 
-    Invariant: the kernel stops trusting a port before the end of its watch is proposed.
+    Invariant of `run`: the kernel stops trusting a port before the end of its watch is proposed.
     """
 
     def __init__(self, cluster: Cluster, rpc: Rpc, ics: Ics, servers: Servers) -> None:
@@ -114,6 +114,11 @@ class Misses:
             else:
                 logger.info("a client waits for a node that does not report its ports")
                 self._step(Unanswered(now.wanted))
+
+    def give_up(self) -> None:
+        """In place of `run`: watch no port, and let all clients go by the table."""
+        self._watching = Watching(has_given_up=True)
+        self._cluster.propose(Watch(self._cluster.node, self._cluster.boot, frozenset()))
 
     def _step(self, event: Event) -> None:
         self._watching = step(self._watching, event, asyncio.get_running_loop().time())

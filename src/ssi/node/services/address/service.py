@@ -147,9 +147,10 @@ class ClusterAddress:
         self._scanned: Ports = {}
         self._balanced: Balanced = {}
         self._localhost: Localhost | None = None
+        self._may_have_table = cluster.has_predecessor and bool(features.LOCALHOST)
         self._has_no_old_table = asyncio.Event()
         """The table of an earlier ssid lets listeners be quiet on ports that are watched now."""
-        if not (cluster.has_predecessor and features.LOCALHOST):
+        if not self._may_have_table:
             self._has_no_old_table.set()
         self._misses = Misses(cluster, self._rpc, ics, self)
         connections.on_listening = self._poll_now.set
@@ -162,8 +163,25 @@ class ClusterAddress:
         )
 
     async def run(self) -> None:
-        """Serve until cancelled."""
+        """Serve until cancelled, if this node can."""
         await self._cluster.wait_known()
+        await self._try_serving()
+        # No client, here or on another node, is to wait for an answer that never comes.
+        self._misses.give_up()
+        if self._may_have_table:
+            self._write_last_table()
+        self._has_no_old_table.set()
+
+    def _write_last_table(self) -> None:
+        try:
+            localhost = Localhost(self._cluster.node, self._interface, self._initial)
+        except OSError as error:
+            logger.error("localhost: %s", error)
+            return
+        with contextlib.closing(localhost):
+            localhost.update(self._cluster.state, self._misses.trusted, {})
+
+    async def _try_serving(self) -> None:
         try:
             ipvs = Ipvs(self._initial[0])
         except OSError as error:
@@ -201,6 +219,7 @@ class ClusterAddress:
                 self._poll_now.set()  # a reported listener may have closed quietly meanwhile
 
         self._localhost = localhost
+        self._may_have_table = True
         stack.callback(self._close_localhost, localhost)
         self.write_table()
         self._has_no_old_table.set()
