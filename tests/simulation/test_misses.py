@@ -228,6 +228,7 @@ def test_a_silent_node_delays_clients_once_and_hides_only_its_own_listeners(dies
         await silent.listen(40001)
         silent.is_silent = True
         assert await client.connect(40000) == 2
+        assert await client.connect(40001) is None
         assert await client.connect(40002) is None
         await asyncio.sleep(3 * EVERY_S)
         assert client.has_mark(Mark.TRUSTED, 40003)
