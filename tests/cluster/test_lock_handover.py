@@ -149,6 +149,21 @@ def test_an_exit_ends_locks_and_requests(trio, path, node):
         assert takes(late)
 
 
+def test_a_joiner_forgets_an_older_waiter_that_cancels(trio, path):
+    trio.crash(3)
+    with opening(trio, path, 1, 2) as (owner, waiter):
+        assert takes(owner)
+        queue(waiter)
+        wait_for_queue(trio, owner, 1)
+        trio.boot(3)
+        waiter("signal_thread", 0)
+        assert collect(waiter) == ["EINTR"]
+        unlock(owner)
+        with opening(trio, path, 3) as [joiner]:
+            assert takes(owner, 5)  # so the joiner asks its dlm_controld
+            assert takes(joiner)
+
+
 def test_one_kernel_reports_a_deadlock(trio, path):
     with opening(trio, path, 1, 1) as pair:
         for start, caller in enumerate(pair):
