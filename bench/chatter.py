@@ -17,14 +17,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.rows import say
-from bench.setting import place_of, running
+from bench.setting import running
+from bench.workshop import keep_root
 from ssi.common import totem
-from ssi.host.disk import copy_disk
 from ssi.host.paths import TOP
 from ssi.node.base.firewall import RECEIPT_PORT
 from ssi.node.cluster.ics import endpoints
 from support.clusters import FIND_DAEMON, Cluster, find_porter, run_in_ramdisk
-from support.packages import install_packages
 
 ROOT = TOP / "build/chatter.img"
 MEMORY = ("-m", "400")
@@ -100,16 +99,6 @@ class Counts(NamedTuple):
     requests: collections.Counter[str]
 
 
-def _make_root() -> None:
-    say(f"installing {', '.join(PACKAGES)}")
-    with running(1, "-m", "800") as cluster:
-        install_packages(cluster, *PACKAGES)
-        cluster.run(1, "sh", "-ec", PREPARE)
-        cluster.ssi("stop", str(cluster.number))
-        ROOT.parent.mkdir(exist_ok=True)
-        copy_disk(place_of(cluster).root, ROOT)
-
-
 def name_requests(trace: str) -> Iterator[str]:
     """Yield the kind of each request that the daemons take from the kernel in strace's output."""
     for line in trace.splitlines():
@@ -144,8 +133,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--nodes", type=int, default=8, help="at least 2")
     args = parser.parse_args()
-    if not ROOT.exists():
-        _make_root()
+    keep_root(ROOT, PACKAGES, PREPARE)
     with running(args.nodes, *MEMORY, "-r", str(ROOT)) as cluster:
         cluster.wait_for_services()
         say("the node takes the locks of the programs' files")
