@@ -423,6 +423,19 @@ def test_a_parent_keeps_a_child_whose_body_has_another_pid(loss):
     run(play)
 
 
+def test_an_orphan_whose_status_is_lost_claims_no_success():
+    async def play(story, nodes):
+        await move(story, PID, 2)
+        body = nodes[2].processes[PID]
+        body.parent.end()
+        body.end(EXITED)
+        story.statuses[PID].add(signal.SIGKILL)
+        await story.settle()
+        assert story.world.exits[PID] == [signal.SIGKILL]
+
+    run(play)
+
+
 def test_a_signal_reaches_the_end_of_a_chain_that_returns_home():
     async def play(story, nodes):
         await move(story, PID, 2)

@@ -151,7 +151,8 @@ class Bodies(Driver[Body]):
                 self.apply(body, life.on_status, status)
 
     async def _watch(self, body: Cell[Body]) -> None:
-        self.apply(body, life.on_status, await self._kernel.wait_status(body.now.pid))
+        status = await self._kernel.wait_status(body.now.pid, unknown=signal.SIGKILL)
+        self.apply(body, life.on_status, status)
 
     async def _hang_up(self, body: Cell[Body]) -> None:
         if not self._takes_locks:
