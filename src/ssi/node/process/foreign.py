@@ -11,7 +11,7 @@ import os
 import signal
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar, cast
+from typing import TypeVar
 
 from ssi.common.errors import NodeLost
 from ssi.node.base.caller import MAX_PID, read_caller, read_memory
@@ -117,7 +117,7 @@ class Foreign:
         return reply
 
     async def _answer_locate(self, request: inquiries.Locate) -> Reply:
-        return TAKEN if self._kernel.exists(request.pid) else NOBODY
+        return Reply(result=request.pid) if self._kernel.exists(request.pid) else NOBODY
 
     def pass_on(
         self, answer: Callable[[R], Awaitable[Reply]]
@@ -157,19 +157,16 @@ class Foreign:
         return pass_on
 
     def _readdress(self, request: R, call: Call) -> R:
-        """Address a signal to the local body, if that has got another PID than its ghost.
+        """Address a request to the local body, if that has got another PID than its ghost.
 
-        The ghost or placeholder that has the PID here would pass the signal back for ever.
+        The ghost or placeholder that has the PID here would pass the request back for ever.
         """
-        asked: Inquiry = request
-        if type(asked) is Signal and not asked.group:
-            pid = asked.pid
-            homes = {call.node} if self._rpc.is_up(origin_of(pid)) else {call.node, 0}
-            for body in self._locator.bodies:
-                if body.ghost_pid == pid != body.pid and body.runs and body.home in homes:
-                    sending = dataclasses.replace(asked.sending, pid=body.pid)
-                    new = dataclasses.replace(asked, pid=body.pid, sending=sending, start_time=0)
-                    return cast("R", new)
+        pid = request.pid
+        homes = {call.node} if self._rpc.is_up(origin_of(pid)) else {call.node, 0}
+        for body in self._locator.bodies:
+            is_here = body.runs or (body.is_new and body.pid)
+            if body.ghost_pid == pid != body.pid and is_here and body.home in homes:
+                return request.readdress(body.pid)
         return request
 
     async def _ask_around(self, request: Inquiry, there: Reply, call: Call) -> Reply:
@@ -333,8 +330,12 @@ class Foreign:
     async def _answer_signal(self, request: Signal) -> Reply:
         if request.group and self._kernel.group_of(request.pid) != request.group:
             return NOBODY
+        if request.pid in request.reached:
+            return TAKEN  # the group has both this body and its ghost, under two PIDs
         return self._once(
-            request, lambda: self._kernel.send(request.sending, session=request.session)
+            request,
+            lambda: self._kernel.send(request.sending, session=request.session),
+            Reply(reached=[request.pid]) if request.group else TAKEN,
         )
 
     async def _answer_signal_thread(self, request: inquiries.SignalThread) -> Reply:
@@ -376,7 +377,9 @@ class Foreign:
         reply = await self._visit(nodes, request, NOBODY)
         for pid in sorted(set(reply.skipped) - set(reply.reached)):
             sending, once = dataclasses.replace(request.sending, pid=pid), f"{request.once}/{pid}"
-            member = Signal(pid, sending, request.session, once, group=request.pid)
+            member = Signal(
+                pid, sending, request.session, once, group=request.pid, reached=reply.reached
+            )
             reply = reply.merge(await self.ask_where(member))
         return reply
 

@@ -61,9 +61,9 @@ class Held:
         if self._family.rpc.is_coming(call.node):
             moves = Transit.EXPECTED | Transit.ARRIVING | Transit.LEAVING | Transit.FROZEN
             for pid in locator.moving:
-                body = locator.bodies.find(pid)
+                body, home = locator.bodies.find(pid), origin_of(locator.ghost_pid_of(pid))
                 # The move of a body that has its new ghost waits for this answer.
-                if origin_of(pid) == call.node and not (body and body.now.home):
+                if home == call.node and not (body and body.now.home):
                     await locator.locate(pid, moves, timeout_s=MOVES_S)
         return locator.bodies.give_home(call.node)
 

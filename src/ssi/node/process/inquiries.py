@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Sequence
-from typing import ClassVar
+from dataclasses import replace
+from typing import ClassVar, Self
 
 from ssi.common.errors import SsiError
 from ssi.common.nodes import NodeNumber
@@ -73,6 +74,10 @@ class Inquiry(Request[Reply]):
 
     pid: Pid
 
+    def readdress(self, pid: int) -> Self:
+        """Return the request for a body that has got `pid` instead of its ghost's PID."""
+        return replace(self, pid=pid)
+
 
 class Signal(Inquiry, kind="signal"):
     sending: Sending
@@ -84,6 +89,15 @@ class Signal(Inquiry, kind="signal"):
     """If set, only a process that began then by its home's clock is meant."""
     group: PidOrZero = 0
     """If set, only a member of this group is meant."""
+    reached: Sequence[Pid] = ()
+    """The group's members that have got the signal, and may have moved since."""
+
+    def readdress(self, pid: int) -> Self:
+        # The first thread, and a group that the process leads, have the new number too.
+        thread = pid if self.sending.thread == self.pid else self.sending.thread
+        group = pid if self.group == self.pid else self.group
+        sending = replace(self.sending, pid=pid, thread=thread)
+        return replace(self, pid=pid, sending=sending, start_time=0, group=group)
 
 
 class SignalThread(Signal, kind="signal-thread"):
@@ -94,8 +108,6 @@ class SignalGroup(Signal, kind="signal-group"):
     """`pid` is a group. The receiver asks the other nodes with members, unless `visited`."""
 
     visited: Sequence[NodeNumber] = ()
-    reached: Sequence[Pid] = ()
-    """The members that have got the signal on other nodes, and may have moved since."""
 
 
 class SignalAll(Request[Reply], kind="signal-all"):
@@ -107,4 +119,4 @@ class WasSent(Request[bool], kind="signal-sent"):
 
 
 class Locate(Inquiry, kind="locate"):
-    """Succeed if the process exists; the reply names its node."""
+    """Succeed if the process exists; the reply names its node, and `result` its PID there."""

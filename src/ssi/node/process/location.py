@@ -93,6 +93,11 @@ class Locator:
                 await self.locate(pid, Transit.STARTING)
         return next(filter(None, map(self.bodies.find, pids)), None)
 
+    def ghost_pid_of(self, pid: int) -> int:
+        """Return the PID by which its home knows a process that is here, arrives or leaves."""
+        bodies = (body for body in self.bodies if body.runs or body.is_new or body.leaves)
+        return next((body.known_as for body in bodies if body.pid == pid), pid)
+
     def transit_of(self, pid: int) -> Transit:
         """Return the present phases of `pid` on this node."""
         return self._find_transit(pid, self.bodies)

@@ -119,7 +119,8 @@ class Witness:
             self._watch(parent, pid)
         if (status := self._ends.get(key)) is not None:
             return Sighting(Clue.ENDED, status)
-        if locator.transit_of(pid) & (Transit.EXPECTED | Transit.COPY):
+        pids = {pid, *(body.pid for body in locator.bodies if body.ghost_pid == pid)}
+        if any(locator.transit_of(one) & (Transit.EXPECTED | Transit.COPY) for one in pids):
             return Sighting(Clue.EXISTS)
         if key in self._watched:
             return self._look_at_living(parent, self._watched[key])

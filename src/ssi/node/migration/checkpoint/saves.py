@@ -48,7 +48,7 @@ from ssi.node.migration.obstacles.obstacles import (
 )
 from ssi.node.process import positions
 from ssi.node.process.foreign import Foreign
-from ssi.node.process.inquiries import Reply
+from ssi.node.process.inquiries import Locate, Reply
 from ssi.node.process.location import Locator
 
 ANSWER_S = 600.0
@@ -167,11 +167,10 @@ class Saves:
 
     @contextlib.asynccontextmanager
     async def _take(self, pid: int, caller: Caller, *, hold: bool) -> AsyncIterator[Taken]:
-        node = await self._foreign.find(pid)
-        if node is None:
-            raise CannotMove(f"there is no process {pid}", number=errno.ESRCH)
+        found = await ask_about(self._foreign, Locate(pid))
+        node = found.node
         async with (
-            self._ics.call(node, Save(pid, caller, hold)) as stream,
+            self._ics.call(node, Save(found.result, caller, hold)) as stream,
             capacity.directory(secrets.token_hex(8)) as directory,
         ):
             try:

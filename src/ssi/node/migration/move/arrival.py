@@ -87,7 +87,9 @@ class Newcomer:
         """Return a new record of the process."""
         spec = self.spec
         new = bodies.make(spec.ghost, spec.home, Phase.ARRIVING)
-        return dataclasses.replace(new, tty=spec.tty, pinned=spec.pinned, devices=spec.devices)
+        return dataclasses.replace(
+            new, tty=spec.tty, pinned=spec.pinned, devices=spec.devices, ghost_pid=spec.ghost_pid
+        )
 
 
 @dataclasses.dataclass(slots=True, eq=False)

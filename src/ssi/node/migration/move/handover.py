@@ -126,6 +126,7 @@ class Handover:
             clocks,
             self._connections.list_of(departure.move),
             self._kernel.read_usage(pid),
+            body.now.ghost_pid if body else 0,
         )
 
     def list_children(self, departure: Departure, member: Leaver) -> list[Child]:
@@ -278,7 +279,8 @@ class Handover:
 
     def check_home(self, member: Leaver) -> None:
         """Raise CannotMove if a booting home, which asks each node once, could miss its process."""
-        body, home, rpc = member.body, origin_of(member.pid), self._rpc
+        body, rpc = member.body, self._rpc
+        home = origin_of(body.now.known_as if body else member.pid)
         if body and not body.now.home and rpc.is_coming(home) and not rpc.is_leaving:
             raise CannotMove(f"its home, node{home}, is booting; try again", number=errno.EAGAIN)
 

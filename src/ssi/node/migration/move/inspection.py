@@ -42,7 +42,9 @@ class Inspection:
         self._handover.check_parent(departure)
         for member in departure.members:
             self._handover.check_home(member)
-        pid = departure.first.pid
+        pid, body = departure.first.pid, departure.first.body
+        if departure.goes_home and body and body.now.known_as != pid:
+            raise CannotMove("the process has another PID than its ghost, and so cannot come home")
         if departure.goes_home and self._kernel.read_status(pid).get("NoNewPrivs") == ["1"]:
             # The ghost becomes the process through a set-user-ID root program.
             raise CannotMove("the process may get no new privileges, and so cannot come home")

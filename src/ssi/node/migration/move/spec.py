@@ -71,3 +71,5 @@ class Spec(Record):
     """The TCP and UDP sockets."""
     usage: tuple[Usage, Usage] = ((), ())
     """The process's own, and that of its reaped children."""
+    ghost_pid: Natural = 0
+    """The PID of the ghost, if `onnode` has started the process, which may have got another."""

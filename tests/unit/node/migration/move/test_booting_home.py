@@ -7,12 +7,14 @@ import pytest
 
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.handover import Handover
+from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.table import Cell
 
 
-def check(*, booting, home=0, is_leaving=False):
+def check(*, booting, home=0, is_leaving=False, ghost_pid=0):
     rpc = SimpleNamespace(is_coming=lambda node: node == booting, is_leaving=is_leaving)
-    member = SimpleNamespace(pid=40000, body=Cell(SimpleNamespace(home=home)))
+    body = Body("a", home, 1, Phase.HERE, pid=40000, ghost_pid=ghost_pid)
+    member = SimpleNamespace(pid=body.pid, body=Cell(body))
     Handover.check_home(SimpleNamespace(_rpc=rpc), member)
 
 
@@ -22,3 +24,9 @@ def test_a_process_stays_until_its_booting_home_has_found_it():
     check(booting=1, home=1)
     check(booting=2)
     check(booting=1, is_leaving=True)
+
+
+def test_the_pid_of_the_ghost_names_the_home():
+    with pytest.raises(CannotMove, match="node2, is booting"):
+        check(booting=2, ghost_pid=70000)
+    check(booting=1, ghost_pid=70000)

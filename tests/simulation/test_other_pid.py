@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Requests about a body that has got another PID than its ghost, and its moves."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from simulation.ghost import GhostProgram
+from simulation.kernel import PID
+from simulation.story import EXITED
+from simulation.test_moves import move, run
+
+
+async def run_onnode(story, process, node):
+    """Have a process execute `onnode` for a node on which its PID is taken; return the body."""
+    story.world.starts = 0
+    GhostProgram(process, node.number, "true")
+    await asyncio.sleep(5)
+    [pid] = (one.pid for one in node.ssid.table.bodies.all if one.ghost_pid == process.pid)
+    assert pid != process.pid
+    return node.processes[pid]
+
+
+async def start(story, who):
+    """Return the PID of a ghost on node 2, and its body on node 1."""
+    pid, nodes = PID, story.world.nodes
+    await move(story, PID, 2)
+    if who == "child":
+        pid = story.fork(PID)
+        await move(story, PID, 1)
+    return pid, await run_onnode(story, nodes[2].processes[pid], nodes[1])
+
+
+async def check_end(story, pid, body):
+    assert not story.world.exits[pid]
+    story.statuses[pid].add(EXITED)
+    story.exit(body.pid)
+    await story.settle()
+    assert story.world.exits[pid] == [EXITED]
+
+
+async def check_found(story, pid, where):
+    for node in story.world.nodes.values():
+        if node.is_up:
+            assert await asyncio.wait_for(node.ssid.table.foreign.find(pid), 2) == where
+
+
+@pytest.mark.parametrize("who", ["leader", "child"])
+def test_each_node_finds_the_body(who):
+    async def play(story, _):
+        pid, body = await start(story, who)
+        await check_found(story, pid, 1)
+        await check_end(story, pid, body)
+
+    run(play)
+
+
+@pytest.mark.parametrize("returns", [1, 2])
+@pytest.mark.parametrize("who", ["leader", "child"])
+def test_the_signal_of_its_group_reaches_the_body_once(who, returns):
+    async def play(story, nodes):
+        pid, body = await start(story, who)
+        if returns == 2:
+            story.world.starts = 0
+            GhostProgram(body, 3, "true")
+            await asyncio.sleep(5)
+            body = await run_onnode(story, nodes[3].processes[body.pid], nodes[1])
+        body.tracer = story  # `pending` has each delivery
+        story.signal_group()
+        await asyncio.wait_for(story.requests[-1][1], 2)
+        assert len(body.pending) == 1
+        body.detach()
+        await check_end(story, pid, body)
+
+    run(play)
+
+
+@pytest.mark.parametrize("who", ["leader", "child"])
+def test_the_body_moves_by_the_pid_of_its_ghost(who):
+    async def play(story, nodes):
+        pid, body = await start(story, who)
+        for target in 3, 1:
+            assert not await asyncio.wait_for(story.move(pid, nodes[target]), 2)
+            await asyncio.sleep(2)
+            assert story.where(body.pid) == target
+            await check_found(story, pid, target)
+        assert "another PID" in await story.move(pid, nodes[2])
+        await check_end(story, pid, body)
+
+    run(play)
+
+
+def test_a_moving_body_gets_all_signals():
+    async def play(story, nodes):
+        pid, body = await start(story, "child")
+        moving, count = story.move(body.pid, nodes[3]), 0
+        while not moving.done():
+            story.signal_by_ssid(pid, nodes[2], 0)
+            story.signal_group()
+            count += 2
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(2)
+        assert len(nodes[3].processes[body.pid].received) == count
+        await check_end(story, pid, body)
+
+    run(play)
+
+
+@pytest.mark.parametrize("reboots", [False, True])
+@pytest.mark.parametrize("when", ["before", "during", "after"])
+def test_a_parent_keeps_a_moving_body_whose_home_dies(when, reboots):
+    async def play(story, nodes):
+        def crash(_=0):
+            nodes[2].crash(reboots=reboots)
+            if when == "during":
+                nodes[1].kill_ssid()
+
+        pid, body = await start(story, "child")
+        if when == "before":
+            crash()
+            await asyncio.sleep(10)
+        elif when == "during":
+            nodes[1].faults["departure-done"] = crash
+        story.move(body.pid, nodes[3])
+        await asyncio.sleep(10)
+        if when == "after":
+            crash()
+        await asyncio.sleep(20)
+        await check_found(story, pid, 3)
+        await check_end(story, pid, body)
+
+    run(play)
