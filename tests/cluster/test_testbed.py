@@ -272,7 +272,7 @@ def test_a_pause_halts_the_clocks_and_the_date_catches_up(unharmed):
 def test_ssids_tasks_show_where_they_wait(cluster):
     job = cluster.node(2).spawn("sh", "-c", "echo; exec cat")
     job.wait_for_output("\n")
-    assert re.search(r"Commands._run \(.*py:\d+\)\n  Command.run ", cluster.ssi("tasks", "2"))
+    assert re.search(r"Commands._run \(.*py:\d+\)\n  HostCommand.run ", cluster.ssi("tasks", "2"))
     job.kill()
 
 

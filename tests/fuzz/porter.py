@@ -18,20 +18,32 @@ from pathlib import Path
 from typing import Any
 
 from fuzz.mutation import Dice, exercise
-from ssi.node.porter.frames import FRAME_GHOST, KIND_SHIFT, SIZE, Flag, Frame, Kind, Operation, Type
+from ssi.node.porter.frames import (
+    FRAME_GHOST,
+    KIND_SHIFT,
+    SIZE,
+    Flag,
+    Frame,
+    ObjectKind,
+    ObjectOperation,
+    Type,
+)
 from support import porters, sandbox
 from support.porters import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
 
-Call = tuple[Kind, int, dict[str, Any], tuple[int, ...]]
+Call = tuple[ObjectKind, int, dict[str, Any], tuple[int, ...]]
 """The kind, the operation, further fields of the frame, and descriptors."""
 
 STEPS = 2000
 GHOST = 1 << 20
-PING = Frame(Type.CALL, Kind.PROCESS, Operation.CLOSE, id=0x70696E67).pack()
+PING = Frame(Type.CALL, ObjectKind.PROCESS, ObjectOperation.CLOSE, id=0x70696E67).pack()
 HEAD = struct.Struct("=I4B2I2Qq2I")
 SOCKETS = (socket.SOCK_STREAM, socket.SOCK_STREAM, socket.SOCK_SEQPACKET, socket.SOCK_DGRAM)
 IOCTLS = (0x5401, 0x5402, 0x540B, 0x5413, 0x5414, 0x541B)
-HANDLES = (GHOST, *(kind << KIND_SHIFT | 1 for kind in (Kind.FIFO, Kind.DEVICE, Kind.QUEUE)))
+HANDLES = (
+    GHOST,
+    *(kind << KIND_SHIFT | 1 for kind in (ObjectKind.FIFO, ObjectKind.DEVICE, ObjectKind.QUEUE)),
+)
 
 
 def fuzz(dice: Dice) -> None:
@@ -78,7 +90,9 @@ class Fuzzer:
         fds += [self.make_pair(kind, self.sockets) for kind in SOCKETS]
         self.ghost = porters.start_ghost(*fds)
         self.descriptors = [GHOST | fd for fd in fds]
-        self.porter.call(Kind.FILE, Operation.OPEN, end=GHOST | FRAME_GHOST, value=self.ghost)
+        self.porter.call(
+            ObjectKind.FILE, ObjectOperation.OPEN, end=GHOST | FRAME_GHOST, value=self.ghost
+        )
 
     def make_pair(self, kind: int, into: list[socket.socket]) -> int:
         """Add one end of a new pair to a list; return the other end."""
@@ -87,7 +101,7 @@ class Fuzzer:
         into.append(ours)
         return theirs.detach()
 
-    def end(self, kind: Kind) -> int:
+    def end(self, kind: ObjectKind) -> int:
         """Return a recent end."""
         return self.dice.choice(self.ends[kind][-4:])
 
@@ -127,25 +141,27 @@ class Fuzzer:
         packet = Frame(Type.CALL, kind, operation, flags, owner, id=number, **fields).pack()
         # A ghost with the PID of the fuzzer or the porter would give away their connection.
         packet = self.mutate(packet)
-        if packet[5:7] == bytes([Kind.FILE, Operation.OPEN]):
+        if packet[5:7] == bytes([ObjectKind.FILE, ObjectOperation.OPEN]):
             packet = packet[:12] + struct.pack("I", self.ghost) + packet[16:]
         self.sent.append((by_peer, packet))
         self.send(packet, by_peer=by_peer, fds=fds)
 
-    def on_descriptor(self, kind: Kind | None = None) -> Call:
+    def on_descriptor(self, kind: ObjectKind | None = None) -> Call:
         """Return a call on a ghost's descriptor, a FIFO or a device."""
         dice = self.dice
-        kind = kind or dice.pick(Kind.FILE, Kind.FILE, Kind.FIFO, Kind.DEVICE)
-        if kind in (Kind.FIFO, Kind.DEVICE) and dice.random() < 0.15:
-            name = pack_name(5) if kind == Kind.FIFO else self.caller() + b"pts/ptmx"
+        kind = kind or dice.pick(
+            ObjectKind.FILE, ObjectKind.FILE, ObjectKind.FIFO, ObjectKind.DEVICE
+        )
+        if kind in (ObjectKind.FIFO, ObjectKind.DEVICE) and dice.random() < 0.15:
+            name = pack_name(5) if kind == ObjectKind.FIFO else self.caller() + b"pts/ptmx"
             fields = {"value": dice.pick(0, 1, 2, 2), "data": dice.pick(name, name, name, b"")}
-            return kind, Operation.OPEN, fields, ()
-        operation = dice.pick(*range(2, 12), *[Operation.READ, Operation.WRITE] * 3)
+            return kind, ObjectOperation.OPEN, fields, ()
+        operation = dice.pick(*range(2, 12), *[ObjectOperation.READ, ObjectOperation.WRITE] * 3)
         values = IOCTLS if operation in (5, 6) else (0, 1, 2, 5, 8, 100, 300_000)
         end = self.end(kind)
-        if kind == Kind.FILE:
+        if kind == ObjectKind.FILE:
             end = dice.pick(
-                *self.descriptors, *(one - 1 for one in self.ends[Kind.RELAY][-2:] if one)
+                *self.descriptors, *(one - 1 for one in self.ends[ObjectKind.RELAY][-2:] if one)
             )
         data = dice.payload()
         data = dice.pick(data, struct.pack("I", len(data)) + data)
@@ -161,16 +177,24 @@ class Fuzzer:
         )
         number, kind = dice.randrange(4), dice.randrange(3) << 32
         operation, fields, data = dice.pick(
-            (Operation.GET, {"end": kind | number, "value": 0o1666, "result": 3}, b""),
+            (ObjectOperation.GET, {"end": kind | number, "value": 0o1666, "result": 3}, b""),
             (porters.SEMOP, {"end": number, "result": dice.pick(-1, 0, 1000)}, semops),
             (porters.MSGSND, {"end": QUEUE | number}, struct.pack("q", 1) + dice.payload(9000)),
             (porters.MSGRCV, {"end": QUEUE | number, "size": 9000}, b""),
-            (Operation.CONTROL, {"end": kind | number, "value": dice.randrange(21)}, bytes(120)),
-            (dice.pick(Operation.ENDED, Operation.LOOK), {"end": kind | number, "value": 7}, b""),
-            (dice.pick(Operation.RESTORE, Operation.KEEP), {}, b""),
+            (
+                ObjectOperation.CONTROL,
+                {"end": kind | number, "value": dice.randrange(21)},
+                bytes(120),
+            ),
+            (
+                dice.pick(ObjectOperation.ENDED, ObjectOperation.LOOK),
+                {"end": kind | number, "value": 7},
+                b"",
+            ),
+            (dice.pick(ObjectOperation.RESTORE, ObjectOperation.KEEP), {}, b""),
         )
         data = self.caller() + data if fields else self.make_ipc_snapshot()
-        return Kind.IPC, operation, {**fields, "data": data}, ()
+        return ObjectKind.IPC, operation, {**fields, "data": data}, ()
 
     def make_snapshot(self, number: int, name: bytes, content: bytes) -> bytes:
         """Return a mutated snapshot with a remembered answer."""
@@ -191,21 +215,23 @@ class Fuzzer:
 
     def on_queue(self) -> Call:
         """Return a call on a POSIX queue."""
-        dice, end = self.dice, self.end(Kind.QUEUE)
+        dice, end = self.dice, self.end(ObjectKind.QUEUE)
         name, count = dice.pick(b"q", b"q", b"r"), dice.randrange(4)
         content = struct.pack("8I", 0o666, 0, 0, 4, 64, count, 1, 0)
         content += struct.pack("II4s", 1, 4, b"text") * count
         content += struct.pack("Q4I", next(self.ids), 2, os.O_RDWR, dice.randrange(3), 0)
-        operation = dice.pick(0, 1, 1, *range(24, 30), 24, 25, Operation.LOOK, Operation.RESTORE)
+        operation = dice.pick(
+            0, 1, 1, *range(24, 30), 24, 25, ObjectOperation.LOOK, ObjectOperation.RESTORE
+        )
         if not operation:
-            return self.on_descriptor(Kind.QUEUE)
+            return self.on_descriptor(ObjectKind.QUEUE)
         fields = {"end": end, "value": dice.pick(0, 1, 8192), "result": -1, "data": dice.payload()}
-        if operation in (Operation.OPEN, Operation.UNLINK):
+        if operation in (ObjectOperation.OPEN, ObjectOperation.UNLINK):
             fields = {"value": os.O_RDWR, "data": self.caller() + name}
-        elif operation == Operation.RESTORE:
+        elif operation == ObjectOperation.RESTORE:
             snapshot = self.make_snapshot(dice.randint(1, 99), name, content)
             fields = {"value": dice.randrange(2), "data": snapshot}
-        return Kind.QUEUE, operation, fields, ()
+        return ObjectKind.QUEUE, operation, fields, ()
 
     def on_relay(self) -> Call:
         """Return a call on a relay."""
@@ -214,25 +240,33 @@ class Fuzzer:
         flags = dice.pick(0, 0, 0, dice.randrange(256))
         state = porters.pack_relay(kind, struct.pack("I", len(data)) + data, flags)
         Path("/state").write_bytes(dice.mutate(state, 0.1))
-        operation = dice.pick(Operation.OPEN, Operation.CLOSE, 40, 40, 41, 42, 42, 42)
+        operation = dice.pick(ObjectOperation.OPEN, ObjectOperation.CLOSE, 40, 40, 41, 42, 42, 42)
         handle = dice.pick(0, dice.choice(self.descriptors))
-        fields = {"end": self.end(Kind.RELAY), "result": handle, "data": b"/state"}
-        if operation in (Operation.CLOSE, Operation.CONTINUE):
-            return Kind.RELAY, operation, fields, ()
-        into = self.sockets if operation == Operation.OPEN else []
-        return Kind.RELAY, operation, fields, (self.make_pair(kind, into),)
+        fields = {"end": self.end(ObjectKind.RELAY), "result": handle, "data": b"/state"}
+        if operation in (ObjectOperation.CLOSE, ObjectOperation.CONTINUE):
+            return ObjectKind.RELAY, operation, fields, ()
+        into = self.sockets if operation == ObjectOperation.OPEN else []
+        return ObjectKind.RELAY, operation, fields, (self.make_pair(kind, into),)
 
     def on_link(self) -> Call:
         """Return a call on a connection by a named socket."""
         dice = self.dice
-        end, operation = dice.randint(1, 6), dice.pick(Operation.CLOSE, 48, 49, 49, 50, 50, 51)
+        end, operation = (
+            dice.randint(1, 6),
+            dice.pick(ObjectOperation.CLOSE, 48, 49, 49, 50, 50, 51),
+        )
         data, fds = porters.pack_link(dice.choice(SOCKETS), end), ()
-        if operation == Operation.CONNECT:
+        if operation == ObjectOperation.CONNECT:
             data += pack_name(6) + bytes(116)
-        elif operation in (Operation.LISTEN, Operation.CARRY):
+        elif operation in (ObjectOperation.LISTEN, ObjectOperation.CARRY):
             data += struct.pack("II", os.getpid(), 0)
             fds = (self.make_pair(socket.SOCK_STREAM, self.links),)
-        return Kind.SOCKET, operation, {"end": end, "value": operation - 47, "data": data}, fds
+        return (
+            ObjectKind.SOCKET,
+            operation,
+            {"end": end, "value": operation - 47, "data": data},
+            fds,
+        )
 
     # -- other steps ---------------------------------------------------------------------------
 
@@ -296,11 +330,11 @@ class Fuzzer:
                         flags=dice.pick(0, 1, 1, 2, 4),
                         owner=dice.pick(0, 1, 2, 2, 2),
                         id=dice.choice(HANDLES),
-                        end=dice.pick(GHOST, self.end(Kind.FIFO)),
+                        end=dice.pick(GHOST, self.end(ObjectKind.FIFO)),
                     )
                 ]
                 * 6,
-                Frame(Type.CLEARED, Kind.IPC, end=dice.pick(0, QUEUE) | dice.randrange(4)),
+                Frame(Type.CLEARED, ObjectKind.IPC, end=dice.pick(0, QUEUE) | dice.randrange(4)),
                 Frame(dice.pick(Type.REPLY, Type.JUDGED), id=next(self.ids) - 1, data=bytes(16)),
             )
             self.send(self.mutate(frame.pack()), by_peer=False)
@@ -332,7 +366,7 @@ class Fuzzer:
         _, kind, of, _, _, _, _, number, end, *_ = HEAD.unpack_from(packet)
         if kind == Type.HELD:
             self.ends[of].append(end)
-        return (kind, of, number) == (Type.ANSWER, Kind.PROCESS, HEAD.unpack(PING)[7])
+        return (kind, of, number) == (Type.ANSWER, ObjectKind.PROCESS, HEAD.unpack(PING)[7])
 
     def settle(self) -> None:
         """Wait until the porter has answered on both connections, and take its other output."""

@@ -13,7 +13,7 @@ import pytest
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.node.warden import agents, fencing
-from ssi.node.warden.council import Council, Rank, Report
+from ssi.node.warden.council import Council, Rank, WardenReport
 from support.tree import find_tool
 
 WAIT_S = 2
@@ -69,7 +69,9 @@ def test_the_disk_names_the_time_of_the_watchdog(disk):
 
 def split(node, turn_s):
     """Return the council of one of two voters, which has just lost the other voter."""
-    one, two = (Report(n, f"boot{n}", rank=Rank.VOTER, ring=frozenset({1, 2})) for n in (1, 2))
+    one, two = (
+        WardenReport(n, f"boot{n}", rank=Rank.VOTER, ring=frozenset({1, 2})) for n in (1, 2)
+    )
     own, other = (one, two) if node == 1 else (two, one)
     council = Council(dataclasses.replace(own, ring=frozenset({node})), turn_s)
     council.on_report(other, time.monotonic())

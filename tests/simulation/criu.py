@@ -14,8 +14,8 @@ from simulation.ghost import GhostProgram
 from simulation.kernel import Process, Program, UserProgram, returns, returns_later
 from simulation.launchers import Launcher
 from simulation.network import Landing
-from ssi.node.migration.criu.barrier import Answer, Question, Verdict
-from ssi.node.migration.criu.clocks import Clocks
+from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
+from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.criu.watched import STILL_S, CriuKilled, Fate
 from ssi.node.migration.move.descriptors import Sorted
@@ -55,7 +55,7 @@ class Plugin(Program):
             if (ssid := self.node.ssid) and (answer := await self._ask(ssid, question, number)):
                 return answer
             await asyncio.sleep(0.2 if self.lives else 0)
-        return Answer(Verdict.REFUSED)
+        return PluginAnswer(Verdict.REFUSED)
 
     async def _ask(self, ssid, question, number):
         async def serve():
@@ -212,7 +212,7 @@ class Criu:
     """One ssid's Criu. The images are in `node.images`."""
 
     learn_kernel = returns_later(None)
-    prepare_images = returns_later(Clocks(0, 0, 0))
+    prepare_images = returns_later(ClockReadings(0, 0, 0))
     choose_mode = returns(TransferMode.BY_CRIU)
     count_pages = count_own = spent = find_highest = returns(0)
     has_lost_first = has_events = returns(False)

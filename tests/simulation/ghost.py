@@ -9,7 +9,7 @@ import signal
 import struct
 
 from simulation.kernel import Program
-from ssi.node.process.orders import Order, Report, is_final
+from ssi.node.process.orders import GhostOrder, GhostReport, is_final
 
 NO_COMMAND = "its-command"
 ORDER = struct.Struct("=IiQI12x")
@@ -38,7 +38,7 @@ class GhostProgram(Program):
     def on_orphan(self):
         self._is_orphaned = True
         if self._line and self.lives:
-            self._line.report(Report.ORPHAN)
+            self._line.report(GhostReport.ORPHAN)
 
     def _can_run(self):
         return not self.lives or not (self.process.is_stopped or self.process.tracer)
@@ -67,7 +67,7 @@ class GhostProgram(Program):
         elif self.node.ssid and (not line or line.ssid.is_dead):
             self._line = line = Line(self)
             if self._is_orphaned:
-                line.report(Report.ORPHAN)
+                line.report(GhostReport.ORPHAN)
             for number, mark in self._untaken.items():
                 line.report_signal(number, mark)
             self._must_look = True
@@ -80,24 +80,24 @@ class GhostProgram(Program):
         for child in self.process.children if self._must_look else ():
             status = child.status if child.is_reapable else child.change
             if status is not None:
-                self._line.report(Report.CHILD, child.pid, status)
+                self._line.report(GhostReport.CHILD, child.pid, status)
         self._must_look = False
 
     async def _obey(self, packed):
         order, _, number, value = ORDER.unpack_from(packed)
-        if order == Order.TAKEN:
+        if order == GhostOrder.TAKEN:
             self._untaken.pop(number, None)
-        elif order == Order.STATE and is_final(value):
+        elif order == GhostOrder.STATE and is_final(value):
             self.process.end(value)
-        elif order == Order.STATE:
+        elif order == GhostOrder.STATE:
             self.process.stop()
             await self.node.changes.wait_for(self._can_run)
-            self._line.report(Report.AWAKE, number)
-        elif order == Order.REAP:
+            self._line.report(GhostReport.AWAKE, number)
+        elif order == GhostOrder.REAP:
             self._reap(number)
-        elif order == Order.HERE:
+        elif order == GhostOrder.HERE:
             self.process.end(127 << 8)
-        elif order == Order.HOME:
+        elif order == GhostOrder.HOME:
             self.process.pending[:0] = self._untaken.values()
             self.node.restore(self.process, packed[ORDER.size :].decode(), comes_home=True)
 
@@ -105,9 +105,9 @@ class GhostProgram(Program):
         for child in self.process.children:
             if child.pid == pid and child.is_reapable:
                 child.reap()
-        self._line.report(Report.REAPED, pid)
+        self._line.report(GhostReport.REAPED, pid)
         if not self.process.children:
-            self._line.report(Report.ALONE)
+            self._line.report(GhostReport.ALONE)
 
 
 class Line:
@@ -121,7 +121,7 @@ class Line:
         self.inbox, self.environment = self, {}
         self.orders = collections.deque()
         self._reports = asyncio.Queue()
-        self.report(Report.HELLO, data=bytes(24))
+        self.report(GhostReport.HELLO, data=bytes(24))
         self.task = self.ssid.spawn(self.ssid.serve_ghost(self, ghost.target, ghost.command))
 
     def report(self, kind, number=0, result=0, data=b""):
@@ -129,7 +129,7 @@ class Line:
 
     def report_signal(self, number, mark):
         info = struct.pack("=I40xi", signal.SIGRTMIN, mark).ljust(128, b"\0")
-        self.report(Report.SIGNAL, number, data=info)
+        self.report(GhostReport.SIGNAL, number, data=info)
 
     async def receive_report(self):
         return await self._reports.get()

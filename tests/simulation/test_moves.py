@@ -16,7 +16,7 @@ from simulation.world import simulate
 from ssi.node.migration.move.pinning import Pin
 from ssi.node.process.foreign import STARTS_S
 from ssi.node.process.inquiries import Reply
-from ssi.node.process.lifecycle.body import Phase, on_drop
+from ssi.node.process.lifecycle.body import BodyPhase, on_drop
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.ties import KEPT_S
 
@@ -225,11 +225,11 @@ def test_a_request_about_an_unknown_pid_waits_for_no_later_start():
 
     async def play(_, nodes):
         table = nodes[2].ssid.table
-        earlier = table.bodies.add(table.bodies.make("a1", 1, Phase.STARTING))
+        earlier = table.bodies.add(table.bodies.make("a1", 1, BodyPhase.STARTING))
         request = nodes[2].ssid.spawn(table.locator.locate(PID, Transit.NEW))
         await asyncio.sleep(1)
         assert not request.done()
-        later = table.bodies.add(table.bodies.make("a2", 1, Phase.STARTING))
+        later = table.bodies.add(table.bodies.make("a2", 1, BodyPhase.STARTING))
         table.bodies.apply(earlier, on_drop)
         await asyncio.sleep(1)
         assert request.done()

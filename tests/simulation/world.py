@@ -28,7 +28,7 @@ from ssi.node.daemon.applets import onnode
 from ssi.node.migration.criu.barrier import Barrier
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.moves import Moves
-from ssi.node.process.orders import Order, pack_order
+from ssi.node.process.orders import GhostOrder, pack_order
 from ssi.node.process.wiring import ProcessTable
 
 NODES = (1, 2, 3)
@@ -295,7 +295,7 @@ class Ssid:
         try:
             await onnode.Onnode(self.cluster, self.ics, self.table, None).run(line, line, options)
         except onnode.NotStarted as error:
-            line.order(pack_order(Order.STATE, value=error.exit_status << 8))
+            line.order(pack_order(GhostOrder.STATE, value=error.exit_status << 8))
 
     def spawn(self, work):
         return asyncio.get_running_loop().create_task(work, context=self.context.copy())

@@ -15,7 +15,16 @@ from pathlib import Path
 from typing import Any
 
 from ssi.host.build.compiled import PORTER
-from ssi.node.porter.frames import SIZE, Flag, Frame, Kind, Operation, Peer, Type, pack_peers
+from ssi.node.porter.frames import (
+    SIZE,
+    Flag,
+    Frame,
+    ObjectKind,
+    ObjectOperation,
+    PorterPeer,
+    Type,
+    pack_peers,
+)
 from support import sandbox
 
 PORT, VERSION = 330, 2
@@ -157,7 +166,7 @@ class Porter:
     def set_peers(self, *nodes: int) -> None:
         """Announce the live nodes."""
         ordered = [self.node, *(node for node in nodes if node != self.node)]
-        peers = (Peer(node, f"127.0.0.{node}", TOKEN, TOKEN) for node in ordered)
+        peers = (PorterPeer(node, f"127.0.0.{node}", TOKEN, TOKEN) for node in ordered)
         self.send(Frame(Type.PEERS, data=pack_peers(peers)))
 
     def send(self, frame: Frame, fds: Sequence[int] = ()) -> None:
@@ -180,20 +189,24 @@ class Porter:
                     return frame
             self._pending.append(Frame.unpack(self.receive()))
 
-    def begin(self, kind: Kind, operation: int, fds: Sequence[int] = (), **fields: Any) -> int:
+    def begin(
+        self, kind: ObjectKind, operation: int, fds: Sequence[int] = (), **fields: Any
+    ) -> int:
         """Begin a call, and return its id. `owner` names another node that has the object."""
         number, flags = next(self._ids), Flag.THERE if "owner" in fields else 0
         fields = {"owner": self.node, **fields}
         self.send(Frame(Type.CALL, kind, operation, flags, id=number, **fields), fds)
         return number
 
-    def call(self, kind: Kind, operation: int, fds: Sequence[int] = (), **fields: Any) -> Frame:
+    def call(
+        self, kind: ObjectKind, operation: int, fds: Sequence[int] = (), **fields: Any
+    ) -> Frame:
         """Make a call, and return the answer."""
         return self.expect(Type.ANSWER, self.begin(kind, operation, fds, **fields))
 
     def ping(self, **fields: Any) -> None:
         """Wait until the porter has handled all earlier frames."""
-        self.call(Kind.PROCESS, Operation.CLOSE, **fields)
+        self.call(ObjectKind.PROCESS, ObjectOperation.CLOSE, **fields)
 
     def open_channel(self) -> socket.socket:
         """Give the porter a channel of /dev/ssi; return the kernel's side."""

@@ -19,7 +19,15 @@ from pathlib import Path
 
 import pytest
 
-from ssi.node.porter.frames import FRAME_GHOST, KIND_SHIFT, Flag, Frame, Kind, Operation, Type
+from ssi.node.porter.frames import (
+    FRAME_GHOST,
+    KIND_SHIFT,
+    Flag,
+    Frame,
+    ObjectKind,
+    ObjectOperation,
+    Type,
+)
 from support import porters, sandbox
 from support.porters import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
 
@@ -48,7 +56,12 @@ def confined(scenario: Callable[[Porter, Porter], None]) -> Callable[[Path], Non
 
 def add_ghost(home: Porter, fd: int) -> int:
     """Move a descriptor to a ghost; return its end."""
-    home.call(Kind.FILE, Operation.OPEN, end=GHOST | FRAME_GHOST, value=porters.start_ghost(fd))
+    home.call(
+        ObjectKind.FILE,
+        ObjectOperation.OPEN,
+        end=GHOST | FRAME_GHOST,
+        value=porters.start_ghost(fd),
+    )
     os.close(fd)
     return GHOST | fd
 
@@ -56,8 +69,10 @@ def add_ghost(home: Porter, fd: int) -> int:
 def add_relay(porter: Porter, far: int, handle: int = 0) -> tuple[int, socket.socket]:
     """Start a relay that has read ahead; return its number and the process's socket."""
     Path("/state").write_bytes(porters.pack_relay(incoming=b"ahead "))
-    end = porter.call(Kind.RELAY, Operation.OPEN, [far], result=handle, data=b"/state").result
-    porter.call(Kind.RELAY, Operation.CONTINUE, end=end)
+    end = porter.call(
+        ObjectKind.RELAY, ObjectOperation.OPEN, [far], result=handle, data=b"/state"
+    ).result
+    porter.call(ObjectKind.RELAY, ObjectOperation.CONTINUE, end=end)
     return end, porter.take_socket()
 
 
@@ -79,7 +94,9 @@ def exchange(one: socket.socket, other: socket.socket, ahead: bytes = b"") -> No
 
 
 def call_ipc(far: Porter, operation: int, end: int, data: bytes = b"", **fields: int) -> Frame:
-    return far.call(Kind.IPC, operation, owner=1, end=end, data=pack_caller() + data, **fields)
+    return far.call(
+        ObjectKind.IPC, operation, owner=1, end=end, data=pack_caller() + data, **fields
+    )
 
 
 @confined
@@ -107,16 +124,21 @@ def test_a_report_of_a_sanitizer_fails_the_test(tmp_path: Path, fault: str, repo
 def test_a_large_write_to_a_pipe_waits_for_the_reader(home: Porter, far: Porter) -> None:
     reader, writer = os.pipe()
     end = add_ghost(home, writer)
-    writing = far.begin(Kind.FILE, Operation.WRITE, owner=1, end=end, data=DATA)
+    writing = far.begin(ObjectKind.FILE, ObjectOperation.WRITE, owner=1, end=end, data=DATA)
     assert os.fdopen(reader, "rb").read(len(DATA)) == DATA
     assert far.expect(Type.ANSWER, writing).result == len(DATA)
-    assert far.call(Kind.FILE, Operation.WRITE, owner=1, end=end, data=b"x").result == -errno.EPIPE
+    assert (
+        far.call(ObjectKind.FILE, ObjectOperation.WRITE, owner=1, end=end, data=b"x").result
+        == -errno.EPIPE
+    )
 
 
 @confined
 def test_a_read_can_be_cancelled_and_fails_with_its_home(home: Porter, far: Porter) -> None:
     end = add_ghost(home, os.pipe()[0])
-    first, second = (far.begin(Kind.FILE, Operation.READ, owner=1, end=end, value=9) for _ in "12")
+    first, second = (
+        far.begin(ObjectKind.FILE, ObjectOperation.READ, owner=1, end=end, value=9) for _ in "12"
+    )
     far.ping(owner=1)
     far.send(Frame(Type.CANCEL, flags=Flag.THERE, owner=1, id=first))
     assert far.expect(Type.ANSWER, first).result == -errno.EINTR
@@ -129,7 +151,9 @@ def test_the_next_porter_gives_no_end_an_earlier_number(home: Porter, _far: Port
     """Another node may still use a number of the killed porter, and must not reach another file."""
 
     def open_fifo() -> int:
-        return home.call(Kind.FIFO, Operation.OPEN, value=os.O_RDWR, data=pack_name(5)).result
+        return home.call(
+            ObjectKind.FIFO, ObjectOperation.OPEN, value=os.O_RDWR, data=pack_name(5)
+        ).result
 
     os.mkfifo("/root/5")
     earlier = [open_fifo() for _ in range(200)]
@@ -140,17 +164,22 @@ def test_the_next_porter_gives_no_end_an_earlier_number(home: Porter, _far: Port
 @confined
 def test_a_holder_serves_a_file(home: Porter, far: Porter) -> None:
     end = add_ghost(home, os.open("/file", os.O_RDWR | os.O_CREAT))
-    assert far.call(Kind.FILE, Operation.WRITE, owner=1, end=end, data=b"one two").result == 7
-    assert far.call(Kind.FILE, Operation.SEEK, owner=1, end=end, result=4).result == 4
-    assert far.call(Kind.FILE, Operation.READ, owner=1, end=end, value=9).data == b"two"
+    assert (
+        far.call(ObjectKind.FILE, ObjectOperation.WRITE, owner=1, end=end, data=b"one two").result
+        == 7
+    )
+    assert far.call(ObjectKind.FILE, ObjectOperation.SEEK, owner=1, end=end, result=4).result == 4
+    assert far.call(ObjectKind.FILE, ObjectOperation.READ, owner=1, end=end, value=9).data == b"two"
 
 
 @confined
 def test_the_kernel_reads_a_foreign_fifo(home: Porter, far: Porter) -> None:
     os.mkfifo("/root/5")
-    opening = far.begin(Kind.FIFO, Operation.OPEN, owner=1, value=os.O_RDONLY, data=pack_name(5))
+    opening = far.begin(
+        ObjectKind.FIFO, ObjectOperation.OPEN, owner=1, value=os.O_RDONLY, data=pack_name(5)
+    )
     Path("/root/5").write_bytes(b"hello")
-    end, handle = far.expect(Type.ANSWER, opening).result, Kind.FIFO << KIND_SHIFT | 1
+    end, handle = far.expect(Type.ANSWER, opening).result, ObjectKind.FIFO << KIND_SHIFT | 1
     far.send(Frame(Type.ROUTE, id=handle, owner=1, end=end))
     kernel = far.open_channel()
     for unique, data in ((2, b"hello"), (4, b"")):
@@ -166,13 +195,18 @@ def test_the_kernel_reads_a_foreign_fifo(home: Porter, far: Porter) -> None:
 def test_a_device_opens_only_below_dev(_home: Porter, far: Porter) -> None:
     def open_device(path: bytes) -> int:
         data = pack_caller(sandbox.USER) + path
-        return far.call(Kind.DEVICE, Operation.OPEN, owner=1, value=os.O_RDWR, data=data).result
+        return far.call(
+            ObjectKind.DEVICE, ObjectOperation.OPEN, owner=1, value=os.O_RDWR, data=data
+        ).result
 
     assert open_device(b"../porter") == -errno.EXDEV
     end = open_device(b"pts/ptmx")
-    assert far.call(Kind.DEVICE, Operation.WRITE, owner=1, end=end, data=b"echo").result == 4
-    assert far.call(Kind.DEVICE, Operation.READ, owner=1, end=end, value=1).data == b"e"
-    assert far.call(Kind.DEVICE, Operation.CLOSE, owner=1, end=end).result == 0
+    assert (
+        far.call(ObjectKind.DEVICE, ObjectOperation.WRITE, owner=1, end=end, data=b"echo").result
+        == 4
+    )
+    assert far.call(ObjectKind.DEVICE, ObjectOperation.READ, owner=1, end=end, value=1).data == b"e"
+    assert far.call(ObjectKind.DEVICE, ObjectOperation.CLOSE, owner=1, end=end).result == 0
 
 
 @confined
@@ -181,9 +215,11 @@ def test_a_relay_carries_a_stream_across_a_freeze(home: Porter, far: Porter) -> 
     handle = add_ghost(home, theirs.detach())
     far.send(Frame(Type.ROUTE, id=GHOST, owner=1, end=GHOST))
     end, process = add_relay(far, os.pipe()[0], handle)
-    frozen = far.call(Kind.RELAY, Operation.FREEZE, [process.fileno()], end=end, data=b"/frozen")
+    frozen = far.call(
+        ObjectKind.RELAY, ObjectOperation.FREEZE, [process.fileno()], end=end, data=b"/frozen"
+    )
     assert (frozen.result, Path("/frozen").read_bytes()) == (0, porters.pack_relay())
-    far.call(Kind.RELAY, Operation.CONTINUE, end=end)
+    far.call(ObjectKind.RELAY, ObjectOperation.CONTINUE, end=end)
     exchange(process, peer, b"ahead ")
     assert far.expect(Type.GONE).end == end
 
@@ -201,9 +237,14 @@ def test_a_link_carries_a_connection_to_a_named_socket(home: Porter, far: Porter
     server = socket.create_server("/root/6", family=socket.AF_UNIX)
     link, lines = porters.pack_link(socket.SOCK_STREAM, 9), socket.socketpair()
     connect, listen = link + pack_name(6) + bytes(116), link + struct.pack("II", os.getpid(), 0)
-    assert home.call(Kind.SOCKET, Operation.CONNECT, end=3, value=1, data=connect).result == 0
-    home.call(Kind.SOCKET, Operation.CARRY, [lines[0].fileno()], end=3)
-    far.call(Kind.SOCKET, Operation.LISTEN, [lines[1].fileno()], end=3, value=2, data=listen)
+    assert (
+        home.call(ObjectKind.SOCKET, ObjectOperation.CONNECT, end=3, value=1, data=connect).result
+        == 0
+    )
+    home.call(ObjectKind.SOCKET, ObjectOperation.CARRY, [lines[0].fileno()], end=3)
+    far.call(
+        ObjectKind.SOCKET, ObjectOperation.LISTEN, [lines[1].fileno()], end=3, value=2, data=listen
+    )
     client = socket.socket(socket.AF_UNIX)
     client.connect(f"\0ssi.{9:016x}")
     exchange(client, server.accept()[0])
@@ -212,50 +253,57 @@ def test_a_link_carries_a_connection_to_a_named_socket(home: Porter, far: Porter
 
 @confined
 def test_a_system_v_queue_blocks_checks_rights_and_is_removed(home: Porter, far: Porter) -> None:
-    end = QUEUE | call_ipc(far, Operation.GET, QUEUE | 77, value=CREATE).result
+    end = QUEUE | call_ipc(far, ObjectOperation.GET, QUEUE | 77, value=CREATE).result
     message = struct.pack("q", 3) + b"text"
-    waiting = far.begin(Kind.IPC, porters.MSGRCV, owner=1, end=end, size=99, data=pack_caller())
+    waiting = far.begin(
+        ObjectKind.IPC, porters.MSGRCV, owner=1, end=end, size=99, data=pack_caller()
+    )
     data = pack_caller(sandbox.USER) + message
-    assert far.call(Kind.IPC, porters.MSGSND, owner=1, end=end, data=data).result == -errno.EACCES
+    assert (
+        far.call(ObjectKind.IPC, porters.MSGSND, owner=1, end=end, data=data).result
+        == -errno.EACCES
+    )
     assert call_ipc(far, porters.MSGSND, end, message).result == 0
     assert far.expect(Type.ANSWER, waiting).data == message
-    removal = far.begin(Kind.IPC, Operation.CONTROL, owner=1, end=end, data=pack_caller())
+    removal = far.begin(
+        ObjectKind.IPC, ObjectOperation.CONTROL, owner=1, end=end, data=pack_caller()
+    )
     assert home.expect(Type.REMOVED).value == 77
-    home.send(Frame(Type.CLEARED, Kind.IPC, end=end))
+    home.send(Frame(Type.CLEARED, ObjectKind.IPC, end=end))
     assert far.expect(Type.ANSWER, removal).result == 0
-    assert call_ipc(far, Operation.GET, QUEUE | 77).result == -errno.ENOENT
+    assert call_ipc(far, ObjectOperation.GET, QUEUE | 77).result == -errno.ENOENT
 
 
 @confined
 def test_an_heir_restores_a_system_v_queue(_home: Porter, far: Porter) -> None:
-    end = QUEUE | call_ipc(far, Operation.GET, QUEUE | 77, value=CREATE).result
+    end = QUEUE | call_ipc(far, ObjectOperation.GET, QUEUE | 77, value=CREATE).result
     message = struct.pack("q", 3) + b"text"
     call_ipc(far, porters.MSGSND, end, message)
     far.set_peers(2)
     far.ping()
-    snapshot = Path(f"/run/ssi/objects/{Kind.IPC:d}-{end:016x}").read_bytes()[4:]
-    assert far.call(Kind.IPC, Operation.RESTORE, data=snapshot).result == 77
-    answer = far.call(Kind.IPC, porters.MSGRCV, end=end, size=99, data=pack_caller())
+    snapshot = Path(f"/run/ssi/objects/{ObjectKind.IPC:d}-{end:016x}").read_bytes()[4:]
+    assert far.call(ObjectKind.IPC, ObjectOperation.RESTORE, data=snapshot).result == 77
+    answer = far.call(ObjectKind.IPC, porters.MSGRCV, end=end, size=99, data=pack_caller())
     assert answer.data == message
 
 
-def restore_with_a_kill(heir: Porter, kind: Kind, snapshot: bytes) -> None:
+def restore_with_a_kill(heir: Porter, kind: ObjectKind, snapshot: bytes) -> None:
     """Kill the porter after the first message, and repeat the call to the next two porters."""
     Path("/kill").touch()
-    heir.begin(kind, Operation.RESTORE, value=1, data=snapshot)
+    heir.begin(kind, ObjectOperation.RESTORE, value=1, data=snapshot)
     assert heir.socket.recv(1) == b""
     for _ in range(2):
         heir.replace()
-        heir.call(kind, Operation.RESTORE, value=1, data=snapshot)
+        heir.call(kind, ObjectOperation.RESTORE, value=1, data=snapshot)
 
 
 @confined
 def test_a_system_v_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _far: Porter) -> None:
     about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 3, 16384, 0)
     messages = b"".join(struct.pack("qII", 1, 1, 0) + text for text in (b"a", b"b", b"c"))
-    restore_with_a_kill(home, Kind.IPC, pack_snapshot(QUEUE | 9) + about + messages)
+    restore_with_a_kill(home, ObjectKind.IPC, pack_snapshot(QUEUE | 9) + about + messages)
     receive = {"end": QUEUE | 9, "size": 9, "value": NOWAIT, "data": pack_caller()}
-    answers = [home.call(Kind.IPC, porters.MSGRCV, **receive) for _ in range(4)]
+    answers = [home.call(ObjectKind.IPC, porters.MSGRCV, **receive) for _ in range(4)]
     assert [answer.data[8:9] for answer in answers] == [b"a", b"b", b"c", b""]
 
 
@@ -263,7 +311,7 @@ def test_a_system_v_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _fa
 def test_a_posix_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _far: Porter) -> None:
     about = struct.pack("8I", 0o600, 0, 0, 5, 64, 3, 0, 0)
     messages = b"".join(struct.pack("II", 0, 1) + text for text in (b"a", b"b", b"c"))
-    restore_with_a_kill(home, Kind.QUEUE, pack_snapshot(9, b"q") + about + messages)
+    restore_with_a_kill(home, ObjectKind.QUEUE, pack_snapshot(9, b"q") + about + messages)
     local = sandbox.call_libc("mq_open", b"/q", os.O_RDONLY)
     assert os.read(local, 99).split()[0] == b"QSIZE:3"
 
@@ -272,23 +320,27 @@ def test_a_posix_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _far: 
 def test_a_system_v_queue_that_cannot_be_filled_is_removed(home: Porter, far: Porter) -> None:
     about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 2, 16384, 0)
     data = pack_snapshot(QUEUE | 9) + about + struct.pack("qII", 1, 0, 0)
-    assert home.call(Kind.IPC, Operation.RESTORE, data=data).result == -errno.EIO
-    assert call_ipc(far, Operation.GET, QUEUE | 79).result == -errno.ENOENT
+    assert home.call(ObjectKind.IPC, ObjectOperation.RESTORE, data=data).result == -errno.EIO
+    assert call_ipc(far, ObjectOperation.GET, QUEUE | 79).result == -errno.ENOENT
 
 
 @confined
 def test_the_next_porter_of_an_heir_makes_later_snapshots(_home: Porter, far: Porter) -> None:
     """A node that has run for longer has higher versions, which its heir takes over."""
-    end = QUEUE | call_ipc(far, Operation.GET, QUEUE | 77, value=CREATE).result
+    end = QUEUE | call_ipc(far, ObjectOperation.GET, QUEUE | 77, value=CREATE).result
     message, inherited = struct.pack("q", 3) + b"text", 1 << 62
     call_ipc(far, porters.MSGSND, end, message)
     far.set_peers(2)
     far.ping()
-    snapshot = Path(f"/run/ssi/objects/{Kind.IPC:d}-{end:016x}").read_bytes()[4:]
-    far.call(Kind.IPC, Operation.RESTORE, data=struct.pack("Q", inherited) + snapshot[8:])
+    snapshot = Path(f"/run/ssi/objects/{ObjectKind.IPC:d}-{end:016x}").read_bytes()[4:]
+    far.call(
+        ObjectKind.IPC, ObjectOperation.RESTORE, data=struct.pack("Q", inherited) + snapshot[8:]
+    )
     for _ in range(2):
         far.replace()
-        answer = far.call(Kind.IPC, Operation.RESTORE, data=snapshot)  # answered with a new one
+        answer = far.call(
+            ObjectKind.IPC, ObjectOperation.RESTORE, data=snapshot
+        )  # answered with a new one
         (version,) = struct.unpack_from("Q", answer.snapshot)
         assert version > inherited
         inherited = version
@@ -296,37 +348,39 @@ def test_the_next_porter_of_an_heir_makes_later_snapshots(_home: Porter, far: Po
 
 @confined
 def test_the_end_of_a_process_undoes_its_semop(_home: Porter, far: Porter) -> None:
-    end = call_ipc(far, Operation.GET, 78, value=CREATE, result=1).result
+    end = call_ipc(far, ObjectOperation.GET, 78, value=CREATE, result=1).result
     assert call_ipc(far, porters.SEMOP, end, struct.pack("Hhh", 0, 2, UNDO)).result == 0
-    assert call_ipc(far, Operation.CONTROL, end, value=GETVAL).result == 2
+    assert call_ipc(far, ObjectOperation.CONTROL, end, value=GETVAL).result == 2
     data = pack_caller(pid=8) + struct.pack("Hhh", 0, 0, 0)
-    zero = far.begin(Kind.IPC, porters.SEMOP, owner=1, end=end, result=-1, data=data)
-    call_ipc(far, Operation.ENDED, 0, value=7)
+    zero = far.begin(ObjectKind.IPC, porters.SEMOP, owner=1, end=end, result=-1, data=data)
+    call_ipc(far, ObjectOperation.ENDED, 0, value=7)
     assert far.expect(Type.ANSWER, zero).result == 0
-    assert call_ipc(far, Operation.CONTROL, end, value=GETVAL).result == 0
+    assert call_ipc(far, ObjectOperation.CONTROL, end, value=GETVAL).result == 0
 
 
 @confined
 def test_a_posix_queue_notifies_and_sorts_by_priority(_home: Porter, far: Porter) -> None:
     def call(operation: int, **fields: object) -> Frame:
-        return far.call(Kind.QUEUE, operation, owner=1, **fields)
+        return far.call(ObjectKind.QUEUE, operation, owner=1, **fields)
 
     local = sandbox.call_libc("mq_open", b"/q", os.O_RDWR | os.O_CREAT, 0o600, None)
-    end = call(Operation.OPEN, value=os.O_RDWR, data=pack_caller() + b"q").result
-    assert call(Operation.NOTIFY, end=end, value=1).result == 0
+    end = call(ObjectOperation.OPEN, value=os.O_RDWR, data=pack_caller() + b"q").result
+    assert call(ObjectOperation.NOTIFY, end=end, value=1).result == 0
     for priority, text in ((1, b"low"), (5, b"high")):
         assert call(porters.SEND, end=end, value=priority, data=text).result == 0
-    assert call(Operation.AWAIT, end=end).result == 1
+    assert call(ObjectOperation.AWAIT, end=end).result == 1
     assert select.select([local], [], [], 0)[0]
     answers = [call(porters.RECEIVE, end=end, value=8192) for _ in "12"]
     assert [(answer.value, answer.data) for answer in answers] == [(5, b"high"), (1, b"low")]
-    assert call(Operation.CLOSE, end=end).result == 0
+    assert call(ObjectOperation.CLOSE, end=end).result == 0
 
 
 @confined
 def test_a_repeated_call_runs_once(home: Porter, _far: Porter) -> None:
     reader, writer = os.pipe()
-    call = Frame(Type.CALL, Kind.FILE, Operation.WRITE, end=add_ghost(home, writer), data=b"once")
+    call = Frame(
+        Type.CALL, ObjectKind.FILE, ObjectOperation.WRITE, end=add_ghost(home, writer), data=b"once"
+    )
     for _line in range(2):
         with porters.connect_as_peer(2, 1) as line:
             line.sendall(call.pack())
@@ -342,20 +396,22 @@ def test_a_freeze_can_be_cancelled(home: Porter, far: Porter) -> None:
     far.set_peers(1, 2, 3)  # node 3 never answers
     far.send(Frame(Type.ROUTE, id=GHOST, owner=3, end=GHOST))
     end, process = add_relay(far, os.pipe()[0], GHOST)
-    freeze = far.begin(Kind.RELAY, Operation.FREEZE, [process.fileno()], end=end, data=b"/frozen")
-    far.send(Frame(Type.CANCEL, Kind.RELAY, owner=2, id=freeze))
+    freeze = far.begin(
+        ObjectKind.RELAY, ObjectOperation.FREEZE, [process.fileno()], end=end, data=b"/frozen"
+    )
+    far.send(Frame(Type.CANCEL, ObjectKind.RELAY, owner=2, id=freeze))
     assert far.expect(Type.ANSWER, freeze).result == -errno.EINTR
-    far.send(Frame(Type.DONE, Kind.RELAY, owner=2, id=freeze))
+    far.send(Frame(Type.DONE, ObjectKind.RELAY, owner=2, id=freeze))
     far.ping(owner=home.node)
-    assert far.call(Kind.RELAY, Operation.CONTINUE, end=end).result == 0
+    assert far.call(ObjectKind.RELAY, ObjectOperation.CONTINUE, end=end).result == 0
 
 
 @confined
 def test_a_peer_may_close_the_far_end_of_a_relay(home: Porter, far: Porter) -> None:
     _peer, theirs = socket.socketpair()
     end, _process = add_relay(home, theirs.fileno())
-    assert far.call(Kind.FILE, Operation.CLOSE, owner=1, end=end - 1).result == 0
-    assert home.call(Kind.RELAY, Operation.CLOSE, end=end).result in (0, -errno.ESRCH)
+    assert far.call(ObjectKind.FILE, ObjectOperation.CLOSE, owner=1, end=end - 1).result == 0
+    assert home.call(ObjectKind.RELAY, ObjectOperation.CLOSE, end=end).result in (0, -errno.ESRCH)
 
 
 @confined
@@ -367,10 +423,10 @@ def test_progress_beyond_the_end_of_a_write_is_ignored(_home: Porter, far: Porte
     kernel.send(pack_fuse(porters.FUSE_WRITE, 2, pack_io(GHOST, 4, b"data")))
     line = listener.accept()[0]
     assert [porters.receive_frame(line) for _ in "12"][1].endswith(b"data")
-    ping = far.begin(Kind.PROCESS, Operation.CLOSE, owner=3)
+    ping = far.begin(ObjectKind.PROCESS, ObjectOperation.CLOSE, owner=3)
     porters.receive_frame(line)
     line.sendall(Frame(porters.PART, id=2, result=5).pack())
-    line.sendall(Frame(Type.ANSWER, Kind.PROCESS, id=ping).pack())
+    line.sendall(Frame(Type.ANSWER, ObjectKind.PROCESS, id=ping).pack())
     far.expect(Type.ANSWER, ping)
     far.send(Frame(Type.ROUTE, id=GHOST, owner=3, end=2 * GHOST))
     assert Frame.unpack(porters.receive_frame(line)).data == b"data"
@@ -393,28 +449,28 @@ def test_a_request_shorter_than_its_fields_say_is_refused(_home: Porter, far: Po
 def test_a_snapshot_with_too_many_messages_is_refused(home: Porter, _far: Porter) -> None:
     about = struct.pack("8I", 0o600, 0, 0, 1, 64, 2, 0, 0)
     data = pack_snapshot(9) + about + struct.pack("II", 1, 0) * 2
-    assert home.call(Kind.QUEUE, Operation.RESTORE, data=data).result == -errno.EIO
+    assert home.call(ObjectKind.QUEUE, ObjectOperation.RESTORE, data=data).result == -errno.EIO
 
 
 @confined
 def test_huge_values_of_a_snapshot_are_limited(home: Porter, far: Porter) -> None:
     about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 1, 0, 0)
     data = pack_snapshot(9) + about + struct.pack("ii", 2**31 - 1, 1)
-    assert home.call(Kind.IPC, Operation.RESTORE, data=data).result == 79
-    assert call_ipc(far, Operation.CONTROL, 9, value=GETVAL).result == 32767
+    assert home.call(ObjectKind.IPC, ObjectOperation.RESTORE, data=data).result == 79
+    assert call_ipc(far, ObjectOperation.CONTROL, 9, value=GETVAL).result == 32767
 
 
 @confined
 def test_an_oversized_answer_in_a_snapshot_is_dropped(*_: Porter) -> None:
     about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 0, 16384, 0)
-    answer = struct.pack("IIQQqII", 2, 260_000, 5, 0, 0, 0, Operation.CLOSE) + bytes(260_000)
+    answer = struct.pack("IIQQqII", 2, 260_000, 5, 0, 0, 0, ObjectOperation.CLOSE) + bytes(260_000)
     snapshot = pack_snapshot(QUEUE | 9) + about + answer
     with porters.connect_as_peer(2, 1) as line:
         message = pack_caller() + struct.pack("q", 1) + bytes(8000)
         for frame in (
-            Frame(Type.CALL, Kind.IPC, Operation.RESTORE, id=1, data=snapshot),
-            Frame(Type.CALL, Kind.IPC, porters.MSGSND, id=2, end=QUEUE | 9, data=message),
-            Frame(Type.CALL, Kind.IPC, Operation.LOOK, id=5, end=QUEUE | 9),
+            Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.RESTORE, id=1, data=snapshot),
+            Frame(Type.CALL, ObjectKind.IPC, porters.MSGSND, id=2, end=QUEUE | 9, data=message),
+            Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.LOOK, id=5, end=QUEUE | 9),
         ):
             line.sendall(frame.pack())
             answered = Frame.unpack(porters.receive_frame(line))
@@ -426,7 +482,7 @@ def test_an_impossible_result_becomes_eio(program: Path) -> None:
     def run() -> None:
         with socket.create_server(("127.0.0.2", porters.PORT)) as listener:
             porter = Porter(1)
-            number = porter.begin(Kind.PROCESS, Operation.CLOSE, owner=2)
+            number = porter.begin(ObjectKind.PROCESS, ObjectOperation.CLOSE, owner=2)
             line, _ = listener.accept()
         while (call := porters.receive_frame(line))[4] != Type.CALL:
             pass
@@ -442,6 +498,6 @@ def test_an_impossible_result_becomes_eio(program: Path) -> None:
 @confined
 def test_a_new_ghost_may_be_named_by_one_of_its_descriptors(home: Porter, far: Porter) -> None:
     end = add_ghost(home, os.pipe()[1])
-    assert far.call(Kind.FILE, Operation.WRITE, owner=1, end=end, data=b"x").result == 1
+    assert far.call(ObjectKind.FILE, ObjectOperation.WRITE, owner=1, end=end, data=b"x").result == 1
     others = struct.pack("I", 99)
-    assert home.call(Kind.FILE, Operation.OPEN, end=end, data=others).result == 0
+    assert home.call(ObjectKind.FILE, ObjectOperation.OPEN, end=end, data=others).result == 0

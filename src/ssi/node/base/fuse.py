@@ -123,7 +123,7 @@ ERESTARTSYS = 512
 """The answer to an interrupted request: the kernel returns EINTR, or restarts the call."""
 
 
-class Request(Record):
+class FuseRequest(Record):
     """A request: the operation, the FUSE node and the caller."""
 
     unique: int
@@ -199,7 +199,7 @@ class Attributes(Value):
         )
 
 
-class Entry(Value):
+class FuseEntry(Value):
     """A name's node, and for how many seconds the kernel need not ask about name and attributes."""
 
     attributes: Attributes
@@ -229,17 +229,17 @@ NO_ENTRY = bytes(_ENTRY.size + _ATTR.size)
 
 def pack_nothing(valid_s: float) -> bytes:
     """Return the answer to a LOOKUP of a name that stays absent for `valid_s` seconds."""
-    return Entry(Attributes(0, 0), valid_s).pack()
+    return FuseEntry(Attributes(0, 0), valid_s).pack()
 
 
-def parse_request(data: bytes) -> Request:
+def parse_request(data: bytes) -> FuseRequest:
     """Return the request in `data`, or raise ProtocolError."""
     if len(data) < HEAD.size:
         raise ProtocolError(f"a FUSE request of {len(data)} bytes")
     length, op, unique, node, uid, _, pid, _, _ = HEAD.unpack_from(data)
     if length != len(data):
         raise ProtocolError(f"a FUSE request of {len(data)} bytes that says {length}")
-    return Request(unique, op, node, uid, pid, data[HEAD.size :])
+    return FuseRequest(unique, op, node, uid, pid, data[HEAD.size :])
 
 
 def pack_reply(unique: int, payload: bytes = b"", error: int = 0) -> bytes:
@@ -298,7 +298,7 @@ def pack_dirent(name: str, offset: int, kind: int, node: int = 1) -> bytes:
     return whole + bytes(-len(whole) % 8)
 
 
-def pack_listing(names: Iterable[tuple[str, Entry | int]], request: Request) -> bytes:
+def pack_listing(names: Iterable[tuple[str, FuseEntry | int]], request: FuseRequest) -> bytes:
     """Return the part that is wanted of a directory's listing: "." and "..", and then `names`.
 
     Each name comes with its entry, or only its mode: the kernel then asks for more when needed.
@@ -313,7 +313,7 @@ def pack_listing(names: Iterable[tuple[str, Entry | int]], request: Request) -> 
     return fill(parts, size)
 
 
-def pack_listed(name: str, offset: int, entry: Entry | int) -> bytes:
+def pack_listed(name: str, offset: int, entry: FuseEntry | int) -> bytes:
     """Return one name of a listing, with its entry if that is known, else with its mode."""
     if isinstance(entry, int):
         return NO_ENTRY + pack_dirent(name, offset, entry)

@@ -17,7 +17,7 @@ from typing import Generic, TypeVar
 
 from ssi.common.errors import ProtocolError
 from ssi.node.base import fuse
-from ssi.node.base.fuse import ERESTARTSYS, UNANSWERED, Op, Request
+from ssi.node.base.fuse import ERESTARTSYS, UNANSWERED, FuseRequest, Op
 from ssi.node.base.notifier import Notifier
 from ssi.node.base.tasks import Tasks
 
@@ -30,7 +30,7 @@ MOST_READERS = 64
 
 T = TypeVar("T")
 
-Answer = Callable[[Request], Awaitable[bytes]]
+Answer = Callable[[FuseRequest], Awaitable[bytes]]
 """Returns the body of a reply, or raises OSError."""
 
 
@@ -46,7 +46,7 @@ ALIKE: Mapping[int, bytes] = {
 def answer_by(answers: Mapping[int, Answer]) -> Answer:
     """Return a function that answers each kind of request from `answers`, or else from ALIKE."""
 
-    async def answer(request: Request) -> bytes:
+    async def answer(request: FuseRequest) -> bytes:
         if request.op in answers:
             return await answers[request.op](request)
         if request.op in ALIKE:
@@ -65,7 +65,7 @@ class Readings(Generic[T]):
     def __init__(self) -> None:
         self._known: dict[tuple[int, int], tuple[float, T]] = {}
 
-    async def find(self, request: Request, fetch: Callable[[], Awaitable[T]]) -> T:
+    async def find(self, request: FuseRequest, fetch: Callable[[], Awaitable[T]]) -> T:
         """Return the reader's whole content; call `fetch` for the first piece."""
         _, offset, _ = request.reading
         reader = request.node, request.pid
@@ -78,7 +78,7 @@ class Readings(Generic[T]):
         return known[1]
 
     async def read(
-        self: Readings[bytes], request: Request, fetch: Callable[[], Awaitable[bytes]]
+        self: Readings[bytes], request: FuseRequest, fetch: Callable[[], Awaitable[bytes]]
     ) -> bytes:
         """Return the requested piece of a file."""
         _, offset, size = request.reading
@@ -189,7 +189,7 @@ class Channel:
         if not self._gone.done():
             self._gone.set_result(None)
 
-    async def _attend(self, request: Request, answer: Answer) -> None:
+    async def _attend(self, request: FuseRequest, answer: Answer) -> None:
         try:
             reply = fuse.pack_reply(request.unique, await answer(request))
         except OSError as error:

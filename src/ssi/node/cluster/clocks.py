@@ -35,19 +35,19 @@ STEP_S = 0.25
 """A larger difference is not slewed: slewing takes 2000 times as long as the difference."""
 
 
-class Sample(Record):
+class ClockSample(Record):
     """The result of one request: how far the other clock is ahead, and the uncertainty."""
 
     ahead_s: float
     doubt_s: float
 
 
-def take_sample(before_s: float, theirs_s: float, after_s: float) -> Sample:
+def take_sample(before_s: float, theirs_s: float, after_s: float) -> ClockSample:
     """Return the sample for another clock that showed `theirs_s` between two local times."""
-    return Sample(theirs_s - (before_s + after_s) / 2, (after_s - before_s) / 2)
+    return ClockSample(theirs_s - (before_s + after_s) / 2, (after_s - before_s) / 2)
 
 
-def correction(samples: list[Sample]) -> float:
+def correction(samples: list[ClockSample]) -> float:
     """Return the clock's correction in seconds: 0 if the difference is uncertain or tiny."""
     best = min(samples, key=lambda sample: sample.doubt_s)
     return best.ahead_s if abs(best.ahead_s) > max(best.doubt_s, CALM_S) else 0.0
@@ -128,7 +128,7 @@ class Clocks:
         if by_s := correction(samples):
             correct_clock(by_s)
 
-    async def _sample(self, leader: int) -> Sample:
+    async def _sample(self, leader: int) -> ClockSample:
         before = self._read()
         theirs = await self._ics.ask(leader, GetTime(), timeout_s=TIMEOUT_S)
         return take_sample(before, theirs, self._read())

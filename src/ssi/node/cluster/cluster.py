@@ -27,14 +27,14 @@ from ssi.node.cluster.quorum import CorosyncError
 from ssi.node.cluster.receipts import Receipts
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.replica import (
-    Answer,
-    Do,
     Encoder,
     GroupMessage,
-    Poll,
+    Proposal,
     Receipt,
+    ReceiptPoll,
     Replica,
     Snapshot,
+    StateAnswer,
     condense,
     parse_message,
 )
@@ -95,7 +95,7 @@ class Cluster:
         self._run = time.time_ns()
         """Higher than any earlier run: members recognise late operations of earlier runs as old."""
         self._number = 0
-        self._outstanding: dict[int, Do] = {}
+        self._outstanding: dict[int, Proposal] = {}
         self._results: dict[int, asyncio.Future[tuple[State, int]]] = {}
         self._lost: set[int] = set()
         """Nodes that have left us, and whose death is not confirmed."""
@@ -293,7 +293,7 @@ class Cluster:
                 self._receipts.send(message)
             return
         data = wire.encode(message)
-        pieces = split(data) if isinstance(message, Answer) else [data]
+        pieces = split(data) if isinstance(message, StateAnswer) else [data]
         if len(pieces[0]) > MAX_MESSAGE:
             logger.error("too large for the group: %.80r", data)
             return
@@ -354,7 +354,7 @@ class Cluster:
     def propose(self, operation: Operation[Any]) -> int:
         """Propose an operation without waiting; return its number."""
         self._number += 1
-        message = Do(self._run, self._number, operation.dump())
+        message = Proposal(self._run, self._number, operation.dump())
         self._outstanding[self._number] = message
         if self._replica.known:
             self._send(message)
@@ -413,7 +413,7 @@ class Cluster:
         assert self._replica.known
         index = self._replica.known.index
         if late := self._ignorant(index):
-            self._send(Poll(frozenset(late), urgent=False))
+            self._send(ReceiptPoll(frozenset(late), urgent=False))
             await self._wait_receipts(index)
 
     async def _wait_receipts(self, index: int) -> None:
@@ -421,7 +421,7 @@ class Cluster:
         while not await self.changes.wait_within(pause_s, lambda: not self._ignorant(index)):
             # A daemon outside the group says `seen` at its return.
             if late := self._ignorant(index) & self._daemons:
-                self._send(Poll(frozenset(late), urgent=True))
+                self._send(ReceiptPoll(frozenset(late), urgent=True))
             pause_s *= 2
 
     def _ignorant(self, index: int) -> set[int]:

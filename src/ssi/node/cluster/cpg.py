@@ -47,7 +47,7 @@ _LIST = (ctypes.POINTER(_Address), ctypes.c_size_t)
 _CHANGE = ctypes.CFUNCTYPE(None, ctypes.c_uint64, ctypes.POINTER(_Name), *_LIST, *_LIST, *_LIST)
 
 
-class _Callbacks(ctypes.Structure):
+class _CpgCallbacks(ctypes.Structure):
     _fields_ = (("deliver", _DELIVER), ("change", _CHANGE))
 
 
@@ -93,7 +93,7 @@ class Group(CorosyncConnection):
         self._on_change = on_change
         self._pending: deque[Callable[[], None]] = deque()
         # A reference stays here, or the C library would call freed memory.
-        self._callbacks = _Callbacks(_DELIVER(self._deliver), _CHANGE(self._change))
+        self._callbacks = _CpgCallbacks(_DELIVER(self._deliver), _CHANGE(self._change))
         super().__init__("cpg", 4, ctypes.byref(self._callbacks))
         self._name = _Name(len(name), name.encode())
 

@@ -19,14 +19,14 @@ from ssi.node.migration.memory.pagers import Pagers
 from ssi.node.migration.move.descriptors import Files
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.imaging import Criu
-from ssi.node.migration.move.members import Members
+from ssi.node.migration.move.members import SetMembers
 from ssi.node.migration.move.moves import Moves
 from ssi.node.migration.move.pinning import Pinning
 from ssi.node.migration.obstacles.obstacles import Obstacles
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.relay.relays import Relays
 from ssi.node.porter.porter import Porter
-from ssi.node.process.attributes import Attributes
+from ssi.node.process.attributes import AttributeCalls
 from ssi.node.process.device import Device
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.listener import Listener
@@ -62,7 +62,7 @@ class ProcessSpace:
             lambda: device.start(launcher, files.reopen)
         )
         self.listener = Listener(self.foreign.judge, self.porter)
-        Attributes(self.foreign, ics)
+        AttributeCalls(self.foreign, ics)
         Priorities(self.foreign, self.rpc, self.locator, ics)
         Tracers(self.foreign, self.locator, launcher)
         self._barrier = Barrier()
@@ -85,7 +85,7 @@ class ProcessSpace:
         self.pinning = Pinning(self.foreign, self.locator, ics)
         self.saves = Saves(self.foreign, self.locator, self._moves.dumps, self.obstacles, ics)
         self.restarts = Restarts(self.foreign, self.rpc, self.locator, self._barrier, ics)
-        self.members = Members(cluster, self.rpc, self.locator, ics)
+        self.members = SetMembers(cluster, self.rpc, self.locator, ics)
         Pidfds(self.foreign, self.rpc, self.locator, device, ics)
         self._known = asyncio.Event()
 

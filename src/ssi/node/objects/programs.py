@@ -39,7 +39,7 @@ class Programs:
         device.handlers[fuse.Op.ACCESS] = self._check
         ics.serve(IsRunning.answered_by(self._answer))
 
-    async def _check(self, request: fuse.Request) -> bytes:
+    async def _check(self, request: fuse.FuseRequest) -> bytes:
         name, others = read_name(request.payload[_ACCESS_SIZE:]), self._rpc.others
         if not others or not await asyncio.to_thread(_is_program, name):
             return b""

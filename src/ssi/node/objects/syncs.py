@@ -12,7 +12,7 @@ from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
-from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
+from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall, Judge
 
 SYS_SYNC = 162  # x86-64
 SYS_SYNCFS = 306
@@ -31,7 +31,7 @@ class Syncs:
         judges[SYS_SYNC] = judges[SYS_SYNCFS] = self._judge
         ics.serve(Sync.answered_by(self._answer))
 
-    async def _judge(self, _call: HeldCall) -> Verdict:
+    async def _judge(self, _call: HeldCall) -> CallVerdict:
         await asyncio.gather(*map(self._ask, self._rpc.others))
         return CONTINUE
 

@@ -55,7 +55,7 @@ class Type(enum.IntEnum):
     REMOVED = 38
 
 
-class Kind(enum.IntEnum):
+class ObjectKind(enum.IntEnum):
     """The kind of an object; also the upper bits of a handle of /dev/ssi."""
 
     FILE = 0
@@ -68,7 +68,7 @@ class Kind(enum.IntEnum):
     SOCKET = 7
 
 
-class Operation(enum.IntEnum):
+class ObjectOperation(enum.IntEnum):
     """An operation on an object."""
 
     OPEN = 1
@@ -136,7 +136,7 @@ class Frame(Value):
     """A frame. In a call, `result` is the offset."""
 
     type: Type
-    kind: Kind = Kind.FILE
+    kind: ObjectKind = ObjectKind.FILE
     operation: int = 0
     flags: int = 0
     owner: int = 0
@@ -177,7 +177,7 @@ class Frame(Value):
         )
         return cls(
             Type(kind),
-            Kind(of),
+            ObjectKind(of),
             operation,
             flags,
             owner,
@@ -196,7 +196,7 @@ class Frame(Value):
         return self.data[len(self.data) - self.kept :]
 
 
-class Peer(Value):
+class PorterPeer(Value):
     """A live node, and the tokens by which its porter and this node's porter authenticate."""
 
     owner: int
@@ -205,7 +205,7 @@ class Peer(Value):
     theirs: bytes
 
 
-def pack_peers(peers: Iterable[Peer]) -> bytes:
+def pack_peers(peers: Iterable[PorterPeer]) -> bytes:
     """Return the data of PEERS."""
     return b"".join(
         _PEER.pack(peer.owner, socket.inet_aton(peer.address), peer.ours, peer.theirs)

@@ -24,7 +24,7 @@ from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
-from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
+from ssi.node.porter.frames import Flag, Frame, ObjectKind, ObjectOperation, Type
 from ssi.node.porter.porter import LOST, Porter
 from ssi.node.porter.snapshots import ObjectSnapshot, Snapshots
 
@@ -82,7 +82,13 @@ class Heirs:
     """This node as an heir, for one kind of object."""
 
     def __init__(
-        self, kind: Kind, snapshots: Snapshots, porter: Porter, cluster: Cluster, rpc: Rpc, ics: Ics
+        self,
+        kind: ObjectKind,
+        snapshots: Snapshots,
+        porter: Porter,
+        cluster: Cluster,
+        rpc: Rpc,
+        ics: Ics,
     ) -> None:
         self._kind = kind
         self.snapshots = snapshots
@@ -177,7 +183,7 @@ class Heirs:
         if not one.is_whole:
             logger.warning("%s %x was too large for a snapshot", self._name, one.object)
             return None
-        restore = Frame(Type.CALL, self._kind, Operation.RESTORE, value=value, data=one.data)
+        restore = Frame(Type.CALL, self._kind, ObjectOperation.RESTORE, value=value, data=one.data)
         faults.hit("heir-restoring")
         made = await self._porter.do_own(restore)
         if made is LOST:  # only once more: the snapshot may be what ends the porter
@@ -188,7 +194,9 @@ class Heirs:
             reason = os.strerror(-made.result)
             logger.log(level, "%s %x was not recreated: %s", self._name, one.object, reason)
             return None
-        store = Frame(Type.CALL, self._kind, Operation.KEEP, Flag.FORGOTTEN, data=made.snapshot)
+        store = Frame(
+            Type.CALL, self._kind, ObjectOperation.KEEP, Flag.FORGOTTEN, data=made.snapshot
+        )
         owners = [self._porter.owner(node) for node in self._rpc.others]
         await asyncio.gather(*(self._porter.ask(owner, store) for owner in owners))
         return made

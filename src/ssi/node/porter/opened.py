@@ -17,7 +17,7 @@ from ssi.node.base.smallfiles import replace_file
 from ssi.node.cluster.ics.ics import Request
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.cluster.state.objects import Home
-from ssi.node.porter.frames import KIND_SHIFT, Kind
+from ssi.node.porter.frames import KIND_SHIFT, ObjectKind
 from ssi.node.porter.homes import Homes
 from ssi.node.porter.porter import Porter
 
@@ -27,14 +27,14 @@ RequestNumber = Annotated[int, range(2**60)]
 """The number of a kernel's request."""
 
 
-def handle_of(kind: Kind, serial: int) -> int:
+def handle_of(kind: ObjectKind, serial: int) -> int:
     """Return the kernel's handle for an end."""
     return kind << KIND_SHIFT | serial
 
 
-def kind_of(handle: int) -> Kind:
+def kind_of(handle: int) -> ObjectKind:
     """Return the kind of a handle's object."""
-    return Kind(handle >> KIND_SHIFT)
+    return ObjectKind(handle >> KIND_SHIFT)
 
 
 class Opened(wire.Record):
@@ -67,7 +67,7 @@ class FarEnds(Generic[EndT]):
     """This node's ends of one kind, each saved in a file for the next ssid."""
 
     def __init__(
-        self, kind: Kind, make: type[EndT], porter: Porter, rpc: Rpc, flags: int = 0
+        self, kind: ObjectKind, make: type[EndT], porter: Porter, rpc: Rpc, flags: int = 0
     ) -> None:
         """`flags` are a RouteFlag's."""
         self._kind = kind

@@ -27,9 +27,9 @@ from ssi.node.porter.frames import (
     KIND_SHIFT,
     Flag,
     Frame,
-    Kind,
-    Operation,
-    Peer,
+    ObjectKind,
+    ObjectOperation,
+    PorterPeer,
     RouteFlag,
     Type,
     end_of,
@@ -47,7 +47,7 @@ _OURS = 1 << 57
 class ServedEnd(Record):
     """An object of this node that another node has open."""
 
-    kind: Kind
+    kind: ObjectKind
     number: int
     about: bytes
 
@@ -73,19 +73,19 @@ class Porter:
         self._has_channel = False
         self._listener = -1
         self._routes: dict[int, Frame] = {}
-        self._all_routed: dict[Kind, Frame] = {}
+        self._all_routed: dict[ObjectKind, Frame] = {}
         """The kinds for which ssid has announced every handle that has an object."""
         self._ghosts: dict[str, int] = {}
         """The PIDs of ghosts by key; 0 for a ghost that has not started yet."""
         self._closes: list[Frame] = []
         """The frames that close ghosts' descriptors, while the porter is not ready."""
-        self.ends: dict[tuple[Kind, int], ServedEnd] = {}
+        self.ends: dict[tuple[ObjectKind, int], ServedEnd] = {}
         """The objects that other nodes have open here."""
-        self.on_held: dict[Kind, Callable[[ServedEnd, Sequence[int]], None]] = (
+        self.on_held: dict[ObjectKind, Callable[[ServedEnd, Sequence[int]], None]] = (
             collections.defaultdict(lambda: lambda _end, fds: close_all(fds))
         )
         """Called with each end and its attached descriptors, which the callee then owns."""
-        self.on_close: dict[Kind, Callable[[ServedEnd], None]] = collections.defaultdict(
+        self.on_close: dict[ObjectKind, Callable[[ServedEnd], None]] = collections.defaultdict(
             lambda: lambda _: None
         )
         """Called when an end is closed."""
@@ -95,7 +95,7 @@ class Porter:
         """Called with each system call that ssid judges."""
         self.on_undo: Callable[[int], None] = lambda _pid: None
         """Called with each process that begins to use SEM_UNDO on other nodes."""
-        self.on_removal: dict[Kind, Callable[[Frame], None]] = {}
+        self.on_removal: dict[ObjectKind, Callable[[Frame], None]] = {}
         """Called with each removal of a local object; the removal is pending until `clear`."""
         self.on_lost: list[Callable[[], None]] = []
         """Called when the porter was killed: the kernel repeats the unanswered requests."""
@@ -140,7 +140,7 @@ class Porter:
         state, node, life = self._cluster.state, self._cluster.node, self._cluster.boot
         lives = state.view.boots | {node: life}
         peers = [
-            Peer(
+            PorterPeer(
                 Home(one, boot).owner,
                 node_address(one),
                 self._ics.sign(f"porter {life} {boot}"),
@@ -197,7 +197,7 @@ class Porter:
         if self._routes.pop(handle, None) and self.is_ready:
             self._send(Frame(Type.ROUTE, id=handle))
 
-    def end_routes(self, kind: Kind) -> None:
+    def end_routes(self, kind: ObjectKind) -> None:
         """Make the porter forget the handles of a kind that this ssid has not announced."""
         self._all_routed[kind] = frame = Frame(
             Type.ROUTE, id=kind << KIND_SHIFT, flags=RouteFlag.ALL
@@ -215,11 +215,13 @@ class Porter:
         self._ghosts[key] = pid
         if self.is_ready or kept:
             data = b"".join(fd.to_bytes(4, "little") for fd in kept)
-            self._send_file(end_of(key, FRAME_GHOST), Operation.OPEN, pid, data)
+            self._send_file(end_of(key, FRAME_GHOST), ObjectOperation.OPEN, pid, data)
 
-    def _send_file(self, end: int, operation: Operation, pid: int = 0, data: bytes = b"") -> None:
+    def _send_file(
+        self, end: int, operation: ObjectOperation, pid: int = 0, data: bytes = b""
+    ) -> None:
         call = Frame(
-            Type.CALL, Kind.FILE, operation, id=self._next(), end=end, value=pid, data=data
+            Type.CALL, ObjectKind.FILE, operation, id=self._next(), end=end, value=pid, data=data
         )
         if self.is_ready:
             self._send(call)
@@ -228,7 +230,7 @@ class Porter:
 
     def close_descriptor(self, key: str, fd: int) -> None:
         """Close the porter's duplicate of a ghost's descriptor that is no longer used."""
-        self._send_file(end_of(key, fd), Operation.CLOSE)
+        self._send_file(end_of(key, fd), ObjectOperation.CLOSE)
 
     def forget_ghost(self, key: str) -> None:
         """Close the porter's duplicates of all descriptors of a ghost."""
@@ -256,7 +258,7 @@ class Porter:
 
     async def settle(self) -> None:
         """Return when the porter has handled all frames sent so far."""
-        await self.do_own(Frame(Type.CALL, Kind.IPC, Operation.ENDED))
+        await self.do_own(Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.ENDED))
 
     async def ask(self, owner: int, call: Frame, number: int = 0) -> Frame:
         """Perform a call on a foreign object; a `number` lets the caller cancel the call."""
@@ -264,11 +266,11 @@ class Porter:
         number = number or self._next()
         return await self._ask(dataclasses.replace(call, owner=owner, id=number, flags=flags))
 
-    def cancel_there(self, owner: int, kind: Kind, number: int) -> None:
+    def cancel_there(self, owner: int, kind: ObjectKind, number: int) -> None:
         """Cancel a call that is pending on another node."""
         self._send(Frame(Type.CANCEL, kind, flags=Flag.THERE, owner=owner, id=number))
 
-    def forget_there(self, owner: int, kind: Kind, number: int) -> None:
+    def forget_there(self, owner: int, kind: ObjectKind, number: int) -> None:
         """Confirm receipt of the answer to a call with Flag.KEPT."""
         self._send(Frame(Type.DONE, kind, flags=Flag.THERE, owner=owner, id=number))
 
@@ -292,15 +294,15 @@ class Porter:
         if asked and not asked.done():
             asked.set_result(answer)
 
-    async def close(self, owner: int, kind: Kind, end: int) -> None:
+    async def close(self, owner: int, kind: ObjectKind, end: int) -> None:
         """Close a foreign object that this node has open, and wait for the close."""
-        await self.ask(owner, Frame(Type.CALL, kind, Operation.CLOSE, end=end))
+        await self.ask(owner, Frame(Type.CALL, kind, ObjectOperation.CLOSE, end=end))
 
-    async def close_for(self, owner: int, kind: Kind, end: int) -> None:
+    async def close_for(self, owner: int, kind: ObjectKind, end: int) -> None:
         """Close a local object that another node has open."""
-        await self.do(owner, self._next(), Frame(Type.CALL, kind, Operation.CLOSE, end=end))
+        await self.do(owner, self._next(), Frame(Type.CALL, kind, ObjectOperation.CLOSE, end=end))
 
-    def cancel(self, owner: int, kind: Kind, number: int) -> None:
+    def cancel(self, owner: int, kind: ObjectKind, number: int) -> None:
         """Cancel a call that the porter performs here for another node."""
         self._send(Frame(Type.CANCEL, kind, owner=owner, id=number))
 
@@ -347,7 +349,7 @@ class Porter:
         for frame in (*self._routes.values(), *self._all_routed.values(), *closes):
             self._send(frame)
         for key, pid in self._ghosts.items():
-            self._send_file(end_of(key, FRAME_GHOST), Operation.OPEN, pid)
+            self._send_file(end_of(key, FRAME_GHOST), ObjectOperation.OPEN, pid)
         self._send_channel()
         self._send_listener()
 

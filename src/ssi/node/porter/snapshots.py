@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Record
-from ssi.node.porter.frames import Kind
+from ssi.node.porter.frames import ObjectKind
 
 DIRECTORY = Path("/run/ssi/objects")
 
@@ -45,7 +45,7 @@ class ObjectSnapshot(Record):
 class Snapshots:
     """This node's snapshots of one kind of object."""
 
-    def __init__(self, kind: Kind, directory: Path = DIRECTORY) -> None:
+    def __init__(self, kind: ObjectKind, directory: Path = DIRECTORY) -> None:
         self._kind = kind
         self._directory = directory
         directory.mkdir(mode=0o700, exist_ok=True)

@@ -24,7 +24,7 @@ from ssi.node.base.processes import join_masks, read_status
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import Inquiry, Reply, reply_to
-from ssi.node.process.listener import CONTINUE, HeldCall, Verdict, as_int
+from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall, as_int
 
 RLIM_NLIMITS = 16
 """Python lacks this constant."""
@@ -59,7 +59,7 @@ _REALTIME = {os.SCHED_FIFO, os.SCHED_RR}
 _FAIR = {os.SCHED_OTHER, os.SCHED_BATCH, os.SCHED_IDLE}
 
 
-class Role(enum.Enum):
+class ArgumentRole(enum.Enum):
     """The meaning of a system call's argument."""
 
     PID = enum.auto()
@@ -77,7 +77,7 @@ class Layout(Value):
 
     number: int
     """On x86-64."""
-    arguments: tuple[Role | int, ...]
+    arguments: tuple[ArgumentRole | int, ...]
     """A number is a required value: ssid leaves a call with another value to the kernel."""
     size: int = 0
     """The buffer's size; 0 if the VALUE argument gives the size."""
@@ -86,33 +86,41 @@ class Layout(Value):
         """Return how many bytes a call with `value` gives or takes."""
         return self.size or min(value, MAX_BYTES)
 
-    def read(self, call: HeldCall, role: Role) -> int:
+    def read(self, call: HeldCall, role: ArgumentRole) -> int:
         """Return an argument of `call`, 0 if there is none with that role."""
         return call.arguments[self.arguments.index(role)] if role in self.arguments else 0
 
     def fits(self, call: HeldCall) -> bool:
         """Return whether the arguments of `call` have the required values."""
         pairs = zip(self.arguments, call.arguments, strict=False)
-        return all(isinstance(what, Role) or as_int(value) == what for what, value in pairs)
+        return all(isinstance(what, ArgumentRole) or as_int(value) == what for what, value in pairs)
 
 
 LAYOUTS: Mapping[str, Layout] = {
-    "getpgid": Layout(121, (Role.PID,)),
-    "getsid": Layout(124, (Role.PID,)),
+    "getpgid": Layout(121, (ArgumentRole.PID,)),
+    "getsid": Layout(124, (ArgumentRole.PID,)),
     # priorities.py has the calls on a group or a user.
-    "getpriority": Layout(140, (os.PRIO_PROCESS, Role.PID)),
-    "setpriority": Layout(141, (os.PRIO_PROCESS, Role.PID, Role.VALUE)),
-    "sched_setparam": Layout(142, (Role.PID, Role.GIVEN), _PRIORITY.size),
-    "sched_getparam": Layout(143, (Role.PID, Role.TAKEN), _PRIORITY.size),
-    "sched_setscheduler": Layout(144, (Role.PID, Role.VALUE, Role.GIVEN), _PRIORITY.size),
-    "sched_getscheduler": Layout(145, (Role.PID,)),
-    "sched_setaffinity": Layout(203, (Role.PID, Role.VALUE, Role.GIVEN)),
-    "sched_getaffinity": Layout(204, (Role.PID, Role.VALUE, Role.TAKEN)),
-    "ioprio_set": Layout(251, (IOPRIO_WHO_PROCESS, Role.PID, Role.VALUE)),
-    "ioprio_get": Layout(252, (IOPRIO_WHO_PROCESS, Role.PID)),
-    "prlimit64": Layout(302, (Role.PID, Role.VALUE, Role.GIVEN, Role.TAKEN), _LIMIT.size),
-    "sched_setattr": Layout(314, (Role.PID, Role.GIVEN, 0), ATTRIBUTES.size),
-    "sched_getattr": Layout(315, (Role.PID, Role.TAKEN, Role.VALUE, Role.FLAGS)),
+    "getpriority": Layout(140, (os.PRIO_PROCESS, ArgumentRole.PID)),
+    "setpriority": Layout(141, (os.PRIO_PROCESS, ArgumentRole.PID, ArgumentRole.VALUE)),
+    "sched_setparam": Layout(142, (ArgumentRole.PID, ArgumentRole.GIVEN), _PRIORITY.size),
+    "sched_getparam": Layout(143, (ArgumentRole.PID, ArgumentRole.TAKEN), _PRIORITY.size),
+    "sched_setscheduler": Layout(
+        144, (ArgumentRole.PID, ArgumentRole.VALUE, ArgumentRole.GIVEN), _PRIORITY.size
+    ),
+    "sched_getscheduler": Layout(145, (ArgumentRole.PID,)),
+    "sched_setaffinity": Layout(203, (ArgumentRole.PID, ArgumentRole.VALUE, ArgumentRole.GIVEN)),
+    "sched_getaffinity": Layout(204, (ArgumentRole.PID, ArgumentRole.VALUE, ArgumentRole.TAKEN)),
+    "ioprio_set": Layout(251, (IOPRIO_WHO_PROCESS, ArgumentRole.PID, ArgumentRole.VALUE)),
+    "ioprio_get": Layout(252, (IOPRIO_WHO_PROCESS, ArgumentRole.PID)),
+    "prlimit64": Layout(
+        302,
+        (ArgumentRole.PID, ArgumentRole.VALUE, ArgumentRole.GIVEN, ArgumentRole.TAKEN),
+        _LIMIT.size,
+    ),
+    "sched_setattr": Layout(314, (ArgumentRole.PID, ArgumentRole.GIVEN, 0), ATTRIBUTES.size),
+    "sched_getattr": Layout(
+        315, (ArgumentRole.PID, ArgumentRole.TAKEN, ArgumentRole.VALUE, ArgumentRole.FLAGS)
+    ),
 }
 
 
@@ -134,7 +142,7 @@ class Attempt(Inquiry, kind="attribute"):
             raise ProtocolError(f"{self.name!r:.60} with {len(self.given)} bytes")
 
 
-class Attributes:
+class AttributeCalls:
     """Judges this node's calls on foreign processes, and makes the calls of other nodes."""
 
     def __init__(self, foreign: Foreign, ics: Ics) -> None:
@@ -143,14 +151,18 @@ class Attributes:
             foreign.judges[layout.number] = functools.partial(self._judge, name)
         ics.serve(Attempt.answered_by(foreign.pass_on(self._answer)))
 
-    async def _judge(self, name: str, call: HeldCall) -> Verdict:
+    async def _judge(self, name: str, call: HeldCall) -> CallVerdict:
         layout = LAYOUTS[name]
-        pid = as_int(layout.read(call, Role.PID))
+        pid = as_int(layout.read(call, ArgumentRole.PID))
         # The kernel gives its own error for a negative PID.
         if pid < 0 or not layout.fits(call) or self._foreign.is_here(call, pid):
             return CONTINUE
-        value, flags = (layout.read(call, role) % 2**32 for role in (Role.VALUE, Role.FLAGS))
-        source, target = (layout.read(call, role) for role in (Role.GIVEN, Role.TAKEN))
+        value, flags = (
+            layout.read(call, role) % 2**32 for role in (ArgumentRole.VALUE, ArgumentRole.FLAGS)
+        )
+        source, target = (
+            layout.read(call, role) for role in (ArgumentRole.GIVEN, ArgumentRole.TAKEN)
+        )
         given: bytes | None = b""
         if source and name == "sched_setattr":
             given = read_attributes(lambda size: read_memory(call.thread, source, size))
@@ -161,9 +173,9 @@ class Attributes:
         attempt = Attempt(pid, name, value, given, bool(target), read_caller(call.thread), flags)
         reply = await self._foreign.ask_where(attempt)
         if reply.error:
-            return Verdict(error=reply.error)
+            return CallVerdict(error=reply.error)
         taken = reply.data[: layout.size_for(value)]
-        return Verdict(reply.result, written=(target, taken) if target else None)
+        return CallVerdict(reply.result, written=(target, taken) if target else None)
 
     async def _answer(self, attempt: Attempt) -> Reply:
         return reply_to(lambda: make_call(attempt))
@@ -191,15 +203,17 @@ def make_call(attempt: Attempt) -> Reply:
     size = layout.size_for(attempt.value)
     taken = ctypes.create_string_buffer(size) if attempt.takes and size else None
     # The caller's buffer may be longer than the part that ssid uses.
-    is_size = not layout.size and {Role.GIVEN, Role.TAKEN} & set(layout.arguments)
-    values: Mapping[Role, object] = {
-        Role.PID: attempt.pid,
-        Role.GIVEN: attempt.given or None,
-        Role.TAKEN: taken,
-        Role.VALUE: size if is_size else attempt.value,
-        Role.FLAGS: attempt.flags,
+    is_size = not layout.size and {ArgumentRole.GIVEN, ArgumentRole.TAKEN} & set(layout.arguments)
+    values: Mapping[ArgumentRole, object] = {
+        ArgumentRole.PID: attempt.pid,
+        ArgumentRole.GIVEN: attempt.given or None,
+        ArgumentRole.TAKEN: taken,
+        ArgumentRole.VALUE: size if is_size else attempt.value,
+        ArgumentRole.FLAGS: attempt.flags,
     }
-    arguments = [values[what] if isinstance(what, Role) else what for what in layout.arguments]
+    arguments = [
+        values[what] if isinstance(what, ArgumentRole) else what for what in layout.arguments
+    ]
     result = syscall(layout.number, *arguments)
     # sched_getaffinity returns the length written; the other calls fill the whole buffer.
     return Reply(result=result, data=taken.raw[: result or None] if taken else b"")

@@ -20,7 +20,7 @@ from ssi.node.process import flocks
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.descriptors import Descriptor, open_on_root
 from ssi.node.process.device import Device
-from ssi.node.process.lifecycle.body import Body, Phase, on_drop
+from ssi.node.process.lifecycle.body import Body, BodyPhase, on_drop
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.messages import StartBody, StartFailure
 from ssi.node.process.recovery import Recovery
@@ -61,7 +61,7 @@ class Births:
             elif count := (not one.path) + bool(one.position):
                 handles[one.fd] = count
         return dataclasses.replace(
-            self._bodies.make(request.id, home, Phase.STARTING),
+            self._bodies.make(request.id, home, BodyPhase.STARTING),
             tty=request.tty,
             pinned=request.pinned,
             devices=request.devices,

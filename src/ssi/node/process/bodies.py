@@ -27,14 +27,14 @@ from ssi.node.process import messages
 from ssi.node.process.driver import Driver
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle import body as life
-from ssi.node.process.lifecycle.body import Body, Phase
+from ssi.node.process.lifecycle.body import Body, BodyPhase
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
 from ssi.node.process.lifecycle.standin import StandIn
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.orders import SI_KERNEL
 from ssi.node.process.recovery import Recovery
-from ssi.node.process.standins import Place, StandIns
+from ssi.node.process.standins import Birthplace, StandIns
 from ssi.node.userland.launcher import Program
 
 PREFIX = "body."
@@ -98,7 +98,7 @@ class Bodies(Driver[Body]):
     @property
     def arriving(self) -> Sequence[Cell[Body]]:
         """The bodies that are arriving from another node, and do not run yet."""
-        return [body for body in self.cells if body.now.phase is Phase.ARRIVING]
+        return [body for body in self.cells if body.now.phase is BodyPhase.ARRIVING]
 
     def _on_restart(self, cluster: Cluster) -> None:
         self._is_resumed = True
@@ -189,7 +189,7 @@ class Bodies(Driver[Body]):
 
     # -- new bodies ------------------------------------------------------------------------------
 
-    def make(self, key: str, home: int, phase: Phase) -> Body:
+    def make(self, key: str, home: int, phase: BodyPhase) -> Body:
         """Return a record for `add` or `expect`."""
         # Never reuse a serial number: the leftovers of a failed move may still have its handles.
         self._last += 1
@@ -209,7 +209,7 @@ class Bodies(Driver[Body]):
     def expect_in_place(self, new: Body, pid: int) -> Cell[Body]:
         """Enter an arriving body that replaces its remnant or placeholder."""
         for body in self.cells:
-            if body.now.phase is Phase.LEFT and body.now.pid == pid:
+            if body.now.phase is BodyPhase.LEFT and body.now.pid == pid:
                 self._reclaim(body, new)
                 return body
         new = dataclasses.replace(new, job="", pid=pid, start_time=self._kernel.start_of(pid))
@@ -249,14 +249,16 @@ class Bodies(Driver[Body]):
     def link(self, key: str, node: int) -> Cell[Body]:
         """Return the link to the descriptors of a remnant on another node."""
         return self.get(key) or self.add(
-            dataclasses.replace(self.make(key, node, Phase.LINK), kept=True)
+            dataclasses.replace(self.make(key, node, BodyPhase.LINK), kept=True)
         )
 
     async def place(
         self, body: Cell[Body], parents: Sequence[int], session: int, group: int, *, leads: bool
     ) -> Cell[StandIn]:
         """Return the stand-in below which the body is to be born; raises SsiError."""
-        place = Place(parents[0] if leads else session, group, body.now.devices, parents, leads)
+        place = Birthplace(
+            parents[0] if leads else session, group, body.now.devices, parents, leads
+        )
         above = await self._stand_ins.use(body, place)
         self.apply(body, life.on_place, above.now.pid)
         return above

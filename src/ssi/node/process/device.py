@@ -36,7 +36,7 @@ from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.surviving import surviving
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import wait_until
-from ssi.node.porter.frames import MOST_IO, Kind
+from ssi.node.porter.frames import MOST_IO, ObjectKind
 from ssi.node.porter.opened import kind_of
 from ssi.node.porter.porter import Porter
 from ssi.node.process.pipes import Pipe, show_as
@@ -103,7 +103,7 @@ class Result(Value):
         return self
 
 
-class Wanted(Value):
+class DeviceCall(Value):
     """A request for a descriptor."""
 
     number: int
@@ -122,7 +122,7 @@ Reopen = Callable[[int], Awaitable[int | None]]
 """Returns the handle for a thread that opens the device by name; None refuses the open."""
 
 
-class _Request(fuse.Request):
+class _PassedRequest(fuse.FuseRequest):
     """A request that the porter has passed on, and the porter's flags for it."""
 
     about: int
@@ -131,25 +131,25 @@ class _Request(fuse.Request):
 class Owner:
     """The component that serves the handles of one kind, and refuses what it does not override."""
 
-    async def read(self, _wanted: Wanted, _size: int, /) -> Result:
+    async def read(self, _wanted: DeviceCall, _size: int, /) -> Result:
         """Read."""
         return Result(-errno.EINVAL)
 
-    async def write(self, _wanted: Wanted, _data: bytes, /) -> Result:
+    async def write(self, _wanted: DeviceCall, _data: bytes, /) -> Result:
         """Write."""
         return Result(-errno.EINVAL)
 
     async def control(
-        self, _wanted: Wanted, _command: int, _argument: int, _data: bytes, _returned: int, /
+        self, _wanted: DeviceCall, _command: int, _argument: int, _data: bytes, _returned: int, /
     ) -> Result:
         """Do an ioctl, which points to data and returns so many bytes, or has an argument."""
         return Result(-errno.ENOTTY)
 
-    async def poll(self, _wanted: Wanted, _events: int, _notify: Notify | None, /) -> Result:
+    async def poll(self, _wanted: DeviceCall, _events: int, _notify: Notify | None, /) -> Result:
         """Return which events there are."""
         return Result(-errno.EIO)
 
-    async def cancel(self, wanted: Wanted) -> None:
+    async def cancel(self, wanted: DeviceCall) -> None:
         """Interrupt a pending request."""
 
     def release(self, handle: int) -> None:
@@ -190,7 +190,7 @@ def duplicated_socket(pid: int, fd: int) -> Iterator[socket.socket]:
             one.detach()
 
 
-async def _describe(_: _Request) -> bytes:
+async def _describe(_: _PassedRequest) -> bytes:
     return _INIT.pack(*VERSION, 0, CUSE_UNRESTRICTED_IOCTL, MOST_IO, MOST_IO, 0, 0) + SERVES
 
 
@@ -201,8 +201,8 @@ class Device:
         self.porter = porter
         porter.on_request = self._on_frame
         porter.on_lost.append(self._lose_porter)
-        self.owners: dict[Kind, Owner] = {}
-        self.openers: dict[Kind, Opener] = {}
+        self.owners: dict[ObjectKind, Owner] = {}
+        self.openers: dict[ObjectKind, Opener] = {}
         self.on_answered: list[Callable[[int], Awaitable[None]]] = []
         """Callbacks for when the kernel has a request's answer, and will not repeat the request."""
         self._reopen: Reopen | None = None
@@ -218,7 +218,7 @@ class Device:
         """Requests that the daemon before this one has left."""
         self._is_ready = False
         """All owners are known, and no request waits in `_early`."""
-        self.handlers: dict[int, Callable[[_Request], Awaitable[bytes]]] = {
+        self.handlers: dict[int, Callable[[_PassedRequest], Awaitable[bytes]]] = {
             Op.CUSE_INIT: _describe,
             Op.OPEN: self._open,
             Op.RELEASE: self._release,
@@ -226,7 +226,7 @@ class Device:
             Op.WRITE: self._transfer,
             Op.IOCTL: self._control,
             Op.POLL: self._poll,
-            **dict.fromkeys(NAMES, functools.partial(self._pass_on, Kind.QUEUE)),
+            **dict.fromkeys(NAMES, functools.partial(self._pass_on, ObjectKind.QUEUE)),
         }
         """By operation: a function that returns the reply's payload, or raises OSError."""
 
@@ -299,7 +299,7 @@ class Device:
 
     def _take(self, packet: bytes, about: int) -> None:
         _, op, unique, node, uid, _, thread, _, _ = fuse.HEAD.unpack_from(packet)
-        request = _Request(unique, op, node, uid, thread, packet[fuse.HEAD.size :], about)
+        request = _PassedRequest(unique, op, node, uid, thread, packet[fuse.HEAD.size :], about)
         if op != Op.INTERRUPT:
             self._tasks.start(self._attend(request))
         elif interrupt := self.on_interrupt.get(request.interrupted):
@@ -310,7 +310,7 @@ class Device:
         self._early.clear()
         self._tasks.cancel()
 
-    async def _attend(self, request: _Request) -> None:
+    async def _attend(self, request: _PassedRequest) -> None:
         handler, unique = self.handlers.get(request.op), request.unique
         try:
             payload, code = (await handler(request), 0) if handler else (b"", errno.ENOSYS)
@@ -328,23 +328,25 @@ class Device:
         for tell in self.on_answered:
             await tell(request.number)
 
-    def _want(self, request: _Request, handle: int, flags: int = 0, about: int = 0) -> Wanted:
+    def _want(
+        self, request: _PassedRequest, handle: int, flags: int = 0, about: int = 0
+    ) -> DeviceCall:
         """Return a request as its owner sees it; from now on an interrupt reaches the owner."""
-        wanted = Wanted(request.number, handle, request.pid, bool(flags & os.O_NONBLOCK), about)
+        wanted = DeviceCall(request.number, handle, request.pid, bool(flags & os.O_NONBLOCK), about)
         owner = self._owner_of(handle)
         self.on_interrupt[request.unique] = lambda: self._tasks.spawn(owner.cancel(wanted))
         return wanted
 
-    async def _pass_on(self, kind: Kind, request: _Request) -> bytes:
+    async def _pass_on(self, kind: ObjectKind, request: _PassedRequest) -> bytes:
         """Have an opener answer a request, and get the request's interrupt."""
         opener = self.openers[kind]
         self.on_interrupt[request.unique] = lambda: self._tasks.spawn(opener.cancel(request.number))
         return await opener.answer(request)
 
-    async def _open(self, request: _Request) -> bytes:
+    async def _open(self, request: _PassedRequest) -> bytes:
         if request.node:
             is_device = len(request.payload) == OPEN.size
-            return await self._pass_on(Kind.DEVICE if is_device else Kind.FIFO, request)
+            return await self._pass_on(ObjectKind.DEVICE if is_device else ObjectKind.FIFO, request)
         handle = self._opening.get(request.pid)
         if handle is not None:
             faults.hit("device-opening")
@@ -354,13 +356,13 @@ class Device:
             raise OSError(errno.ENXIO, "the name stands for no descriptor")
         return fuse.pack_open(handle, DIRECT_IO)
 
-    async def _release(self, request: _Request) -> bytes:
+    async def _release(self, request: _PassedRequest) -> bytes:
         handle, _, _, _ = RELEASE.unpack_from(request.payload)
         self._forget_polled(handle)
-        if (kind := kind_of(handle)) in {Kind.QUEUE, Kind.DEVICE}:
+        if (kind := kind_of(handle)) in {ObjectKind.QUEUE, ObjectKind.DEVICE}:
             return await self._pass_on(kind, request)
         if request.node:
-            return await self._pass_on(Kind.FIFO, request)
+            return await self._pass_on(ObjectKind.FIFO, request)
         self.owners[kind].release(handle)
         return b""
 
@@ -376,7 +378,7 @@ class Device:
     def _owner_of(self, handle: int) -> Owner:
         return self.owners[kind_of(handle)]
 
-    async def _transfer(self, request: _Request) -> bytes:
+    async def _transfer(self, request: _PassedRequest) -> bytes:
         handle, _, size, _, _, flags, _ = _IO.unpack_from(request.payload)
         wanted, owner = self._want(request, handle, flags, request.about), self._owner_of(handle)
         if request.op == Op.READ:
@@ -384,7 +386,7 @@ class Device:
         result = await owner.write(wanted, request.payload[_IO.size : _IO.size + size])
         return fuse.pack_written(result.check().value)
 
-    async def _poll(self, request: _Request) -> bytes:
+    async def _poll(self, request: _PassedRequest) -> bytes:
         handle, kernel_handle, flags, events = _POLL.unpack_from(request.payload)
         wanted = self._want(request, handle, os.O_NONBLOCK)
         notify = None
@@ -394,11 +396,11 @@ class Device:
         result = await self._owner_of(handle).poll(wanted, events, notify)
         return _POLLED.pack(result.check().value, 0)
 
-    async def _control(self, request: _Request) -> bytes:
+    async def _control(self, request: _PassedRequest) -> bytes:
         handle, _, command, argument, given, returned = IOCTL.unpack_from(request.payload)
         data = request.payload[IOCTL.size : IOCTL.size + given]
-        if kind_of(handle) is Kind.QUEUE:
-            return await self._pass_on(Kind.QUEUE, request)
+        if kind_of(handle) is ObjectKind.QUEUE:
+            return await self._pass_on(ObjectKind.QUEUE, request)
         if command == WHOSE and Path(f"/proc/self/task/{request.pid}").exists():
             return self._return_handle(handle, argument, returned)
         wanted = self._want(request, handle)

@@ -20,13 +20,13 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
-from ssi.node.process.lifecycle.table import Cell, P, R, Table
+from ssi.node.process.lifecycle.table import Cell, P, R, RecordTable
 from ssi.node.process.lifecycle.transit import Transit
 
 logger = logging.getLogger(__name__)
 
 
-class Driver(Table[R]):
+class Driver(RecordTable[R]):
     """Loads the previous ssid's records before any request is served, and saves each change."""
 
     def __init__(self, kind: type[R], name: str, rpc: Rpc, kernel: LocalKernel) -> None:

@@ -30,7 +30,7 @@ from ssi.node.process import messages
 from ssi.node.process.ghosts import STOPS_S
 from ssi.node.process.inquiries import NOBODY, Locate
 from ssi.node.process.lifecycle import ghost as life
-from ssi.node.process.lifecycle.ghost import Ghost, Kind
+from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.users import Users
 from ssi.node.process.location import Locator
@@ -83,7 +83,7 @@ class Family:
         found = []
         for pid in self._kernel.list_children(parent):
             ghost = self._ghosts.find(pid)
-            away = ghost is not None and ghost.now.kind == Kind.PLACEHOLDER
+            away = ghost is not None and ghost.now.kind == GhostKind.PLACEHOLDER
             node = ghost.now.reporter if ghost and away else self.locator.node
             status = ghost.now.known_end if ghost and away else None
             group, session = self._kernel.group_of(pid), self._kernel.session_of(pid)
@@ -177,7 +177,7 @@ class Family:
         above, kernel = self._ghosts.find(parent), self._kernel
         if above is None or not above.now.adopted:
             return []
-        ghosts = {one.pid for one in self._ghosts if one.kind is Kind.GHOST}
+        ghosts = {one.pid for one in self._ghosts if one.kind is GhostKind.GHOST}
         others = set(kernel.list_children(parent)).difference(children)
         ended = [pid for pid in others if pid in ghosts or kernel.is_ending(pid)]
         if not ended:
@@ -207,7 +207,7 @@ class Family:
     async def _awake(self, ghost: Cell[Ghost]) -> AsyncIterator[None]:
         """Let the ghost of a stopped body obey orders within the context."""
         pid = ghost.now.pid
-        is_stopped = ghost.now.kind is not Kind.REMNANT and self._kernel.is_stopped(pid)
+        is_stopped = ghost.now.kind is not GhostKind.REMNANT and self._kernel.is_stopped(pid)
         if is_stopped:
             self._kernel.wake(pid)
         yield
@@ -247,7 +247,7 @@ class Family:
             away.append(dataclasses.replace(child, node=source) if is_lost else child)
         self._settled[parent] = asyncio.Event()
         for child in here:
-            if (ghost := self._ghosts.find(child.pid)) and ghost.now.kind == Kind.REMNANT:
+            if (ghost := self._ghosts.find(child.pid)) and ghost.now.kind == GhostKind.REMNANT:
                 # The child has moved on, and the parent is going to wait for this remnant.
                 self._ghosts.apply(ghost, life.on_claim, parent, child.node, child.status)
         for child in away:
@@ -325,7 +325,7 @@ class Family:
         if (ghost := self._ghosts.find(pid)) and (settled := self._settled.get(ghost.now.parent)):
             await settled.wait()
             ghost = self._ghosts.find(pid)
-        if ghost and ghost.now.kind == Kind.PLACEHOLDER and ghost.now.below == call.node:
+        if ghost and ghost.now.kind == GhostKind.PLACEHOLDER and ghost.now.below == call.node:
             self._ghosts.apply(ghost, life.on_status, request.status)
             await self._ghosts.follow_change(ghost)
 

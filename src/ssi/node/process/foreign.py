@@ -25,7 +25,7 @@ from ssi.node.process.inquiries import NOBODY, Inquiry, Refusal, Reply, Signal, 
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.lineages import ARRIVES_S
-from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
+from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall, Judge
 from ssi.node.process.location import Locator
 from ssi.node.process.signals import INFO_SIZE, MAX_SIGNAL, Sending
 from ssi.node.userland.launcher import Launcher
@@ -75,7 +75,7 @@ class Foreign:
             inquiries.Locate.answered_by(self.pass_on(self._answer_locate)),
         )
 
-    async def judge(self, call: HeldCall) -> Verdict:
+    async def judge(self, call: HeldCall) -> CallVerdict:
         """Return the verdict on `call`."""
         judge = self.judges.get(call.number)
         if judge is None:
@@ -83,9 +83,9 @@ class Foreign:
         try:
             verdict = await judge(call)
         except ProcessLookupError:
-            return Verdict(error=errno.ESRCH)
+            return CallVerdict(error=errno.ESRCH)
         except OSError as error:
-            return Verdict(error=error.errno or errno.EIO)
+            return CallVerdict(error=error.errno or errno.EIO)
         if verdict is not CONTINUE:
             self._locator.acted_s = time.monotonic()
         return verdict
@@ -246,7 +246,7 @@ class Foreign:
 
     # -- signals ---------------------------------------------------------------------------------
 
-    async def _kill(self, call: HeldCall) -> Verdict:
+    async def _kill(self, call: HeldCall) -> CallVerdict:
         pid, number = call.int_at(0), call.int_at(1)
         if pid > 0:
             return await self.send(call, pid, 0, number)
@@ -254,30 +254,30 @@ class Foreign:
             return await self._kill_all(call, number)
         return await self._kill_group(call, -pid or os.getpgid(call.thread), number)
 
-    async def _tkill(self, call: HeldCall) -> Verdict:
+    async def _tkill(self, call: HeldCall) -> CallVerdict:
         thread, number = call.int_at(0), call.int_at(1)
         if thread < 0 or thread == call.thread or self._locator.find(thread) == self._locator.node:
             return CONTINUE
         if not 0 <= number <= MAX_SIGNAL:
-            return Verdict(error=errno.EINVAL)
+            return CallVerdict(error=errno.EINVAL)
         sending = Sending(thread, thread, number, b"", self._kernel.read_caller(call.thread))
         reply = await self.ask_where(self._make(inquiries.SignalThread, call, sending))
-        return Verdict(error=reply.error)
+        return CallVerdict(error=reply.error)
 
-    async def _tgkill(self, call: HeldCall) -> Verdict:
+    async def _tgkill(self, call: HeldCall) -> CallVerdict:
         pid, thread, number = (call.int_at(index) for index in range(3))
         if thread <= 0:
-            return Verdict(error=errno.EINVAL)
+            return CallVerdict(error=errno.EINVAL)
         return await self.send(call, pid, thread, number)
 
-    async def _sigqueue(self, call: HeldCall) -> Verdict:
+    async def _sigqueue(self, call: HeldCall) -> CallVerdict:
         info = read_memory(call.thread, call.arguments[2], INFO_SIZE)
         return await self.send(call, call.int_at(0), 0, call.int_at(1), info)
 
-    async def _tgsigqueue(self, call: HeldCall) -> Verdict:
+    async def _tgsigqueue(self, call: HeldCall) -> CallVerdict:
         pid, thread, number = (call.int_at(index) for index in range(3))
         if thread <= 0:
-            return Verdict(error=errno.EINVAL)
+            return CallVerdict(error=errno.EINVAL)
         info = read_memory(call.thread, call.arguments[3], INFO_SIZE)
         return await self.send(call, pid, thread, number, info)
 
@@ -289,20 +289,20 @@ class Foreign:
         number: int,
         info: bytes = b"",
         start_time: int = 0,
-    ) -> Verdict:
+    ) -> CallVerdict:
         """Send a signal to a process, or one of its threads, wherever it is.
 
         With `start_time`, signal only a process that started at that time by its home's clock.
         """
         if pid < 0:
-            return Verdict(error=errno.EINVAL if thread else errno.ESRCH)
+            return CallVerdict(error=errno.EINVAL if thread else errno.ESRCH)
         # A pidfd with `start_time` is one of /dev/ssi, by which the kernel itself cannot send.
         if not start_time and self.is_here(call, pid) and not self._must_wait(call, pid):
             return CONTINUE
         if not 0 <= number <= MAX_SIGNAL:
-            return Verdict(error=errno.EINVAL)
+            return CallVerdict(error=errno.EINVAL)
         if info and is_forged(info):
-            return Verdict(error=errno.EPERM)
+            return CallVerdict(error=errno.EPERM)
         sending = Sending(pid, thread, number, info, self._kernel.read_caller(call.thread))
         request = dataclasses.replace(self._make(Signal, call, sending), start_time=start_time)
         return await self._confirm(request, await self.ask_where(request))
@@ -311,14 +311,14 @@ class Foreign:
         is_frozen = Transit.FROZEN in self._locator.transit_of(pid)
         return is_frozen and not is_thread_of(call.thread, pid)
 
-    async def _confirm(self, request: Signal, reply: Reply) -> Verdict:
+    async def _confirm(self, request: Signal, reply: Reply) -> CallVerdict:
         """Correct the ESRCH of a repeated request whose first signal has ended the receivers."""
         self._kernel.hit("signal-sent")
         if reply.error == errno.ESRCH and request.sending.number and self._rpc.has_repeated:
             sent = await self._rpc.ask_all(self._rpc.alive, inquiries.WasSent(request.once))
             if any(sent.values()):
-                return Verdict()
-        return Verdict(error=reply.error)
+                return CallVerdict()
+        return CallVerdict(error=reply.error)
 
     async def _answer_sent(self, request: inquiries.WasSent, _: Call) -> bool:
         return any(once.partition("/")[0] == request.once for once in self._sent)
@@ -357,15 +357,15 @@ class Foreign:
                 self._sent.pop(next(iter(self._sent)))
         return self._sent[request.once]
 
-    async def _kill_group(self, call: HeldCall, group: int, number: int) -> Verdict:
+    async def _kill_group(self, call: HeldCall, group: int, number: int) -> CallVerdict:
         """Signal a group, starting at the group's home, which finds the members."""
         origin = origin_of(group)
         if origin in {0, self._locator.node} and not self._locator.is_spread(group):
             return CONTINUE
         if not 0 <= number <= MAX_SIGNAL:
-            return Verdict(error=errno.EINVAL)
+            return CallVerdict(error=errno.EINVAL)
         if group > MAX_PID:
-            return Verdict(error=errno.ESRCH)
+            return CallVerdict(error=errno.ESRCH)
         sending = Sending(group, 0, number, b"", self._kernel.read_caller(call.thread))
         request = self._make(inquiries.SignalGroup, call, sending)
         return await self._confirm(request, await self.signal_group(request))
@@ -416,10 +416,10 @@ class Foreign:
         is_zombie = reply.error == errno.ESRCH and any(map(locator.is_ghost, members))
         return reply.merge(TAKEN) if is_zombie else reply
 
-    async def _kill_all(self, call: HeldCall, number: int) -> Verdict:
+    async def _kill_all(self, call: HeldCall, number: int) -> CallVerdict:
         """Do kill(-1): signal every permitted process on all nodes, except the nodes' own."""
         if not 0 <= number <= MAX_SIGNAL:
-            return Verdict(error=errno.EINVAL)
+            return CallVerdict(error=errno.EINVAL)
         sending = Sending(1, 0, number, b"", self._kernel.read_caller(call.thread))
         request = inquiries.SignalAll(sending)
         replies = [await self._rpc.ask_or(node, request, NOBODY) for node in self._rpc.others]
@@ -428,7 +428,7 @@ class Foreign:
         )
         errors = {reply.error for reply in replies}
         # As in the kernel, kill(-1) succeeds even if the caller may signal no process.
-        return Verdict(error=errno.ESRCH if errors == {errno.ESRCH} else 0)
+        return CallVerdict(error=errno.ESRCH if errors == {errno.ESRCH} else 0)
 
     async def _answer_signal_all(self, request: inquiries.SignalAll, _: Call) -> Reply:
         if not self._launcher.pid:

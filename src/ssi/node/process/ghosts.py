@@ -28,15 +28,15 @@ from ssi.node.process import messages
 from ssi.node.process.driver import Driver
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle import ghost as life
-from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
-from ssi.node.process.lifecycle.ghost import BACK_S, Ghost, Phase, Sight
+from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, TellGhost
+from ssi.node.process.lifecycle.ghost import BACK_S, Ghost, GhostPhase, Sight
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.orders import (
     ANSWERED,
     CONTINUED,
-    Order,
-    Report,
+    GhostOrder,
+    GhostReport,
     is_final,
     pack_order,
     parse_report,
@@ -97,14 +97,14 @@ class Ghosts(Driver[Ghost]):
     @property
     def pids(self) -> set[int]:
         """The PIDs of all ghosts, including killed ghosts that still exist."""
-        return {ghost.pid for ghost in self if ghost.phase is not Phase.DEAD}
+        return {ghost.pid for ghost in self if ghost.phase is not GhostPhase.DEAD}
 
     # -- effects ---------------------------------------------------------------------------------
 
     def _act(self, cell: Cell[Ghost], effect: Effect) -> None:  # noqa: C901 - one case for each effect
         ghost, output = cell, self._outputs.get(cell)
         match effect:
-            case Tell() if output:
+            case TellGhost() if output:
                 self._tell(ghost, output, effect)
             case Send():
                 self._tasks.spawn(self._send(ghost, effect, life.on_answer))
@@ -133,11 +133,11 @@ class Ghosts(Driver[Ghost]):
                     lambda it: life.on_reaped(it, here),
                 )
 
-    def _tell(self, ghost: Cell[Ghost], output: Output, tell: Tell) -> None:
-        if tell.order is Order.CLOSE:
+    def _tell(self, ghost: Cell[Ghost], output: Output, tell: TellGhost) -> None:
+        if tell.order is GhostOrder.CLOSE:
             self._porter.close_descriptor(ghost.now.id, tell.fd)
         output.order(pack_order(**tell._asdict()))
-        if tell.order is Order.STATE:
+        if tell.order is GhostOrder.STATE:
             # Let the ghost run first: its parent waits for the ghost, not for ssid's other work.
             self._kernel.yield_cpu()
 
@@ -169,7 +169,10 @@ class Ghosts(Driver[Ghost]):
                 ghost, life.on_connect, ghost.now.start_time or self._kernel.start_of(ghost.now.pid)
             )
             # A parent that has ended during its child's move has sent the placeholder no notice.
-            if ghost.now.kind is life.Kind.PLACEHOLDER and self._kernel.parent_of(request.pid) == 1:
+            if (
+                ghost.now.kind is life.GhostKind.PLACEHOLDER
+                and self._kernel.parent_of(request.pid) == 1
+            ):
                 self.on_orphan(ghost)
             # The caller's end ends this task. Until then, a stopped ghost may have to be woken.
             while True:
@@ -181,27 +184,29 @@ class Ghosts(Driver[Ghost]):
     def _take_report(self, ghost: Cell[Ghost], report: bytes, uid: int) -> None:
         kind, number, result, data = parse_report(report)
         match kind:
-            case Report.RESULT if self._calls.get(number, [""])[0] == ghost.now.id:
+            case GhostReport.RESULT if self._calls.get(number, [""])[0] == ghost.now.id:
                 self._results[number] = result, data
                 self.changes.notify()
-            case Report.AWAKE:
+            case GhostReport.AWAKE:
                 self.apply(ghost, life.on_awake, number)
-            case Report.KEEPER:
+            case GhostReport.KEEPER:
                 self._kernel.hit("ghost-kept")
                 self._pass_to(ghost, result, uid)
-            case Report.SIGNAL:
+            case GhostReport.SIGNAL:
                 # The ghost of an older root does not number its signals.
                 once = number or secrets.randbits(63)
                 self.apply(ghost, life.on_signal, once, parse_signal(data))
-            case Report.ORPHAN if ghost.now.kind is life.Kind.PLACEHOLDER:
+            case GhostReport.ORPHAN if ghost.now.kind is life.GhostKind.PLACEHOLDER:
                 self.on_orphan(ghost)
-            case Report.ORPHAN:
+            case GhostReport.ORPHAN:
                 self.apply(ghost, life.on_orphan)
-            case Report.CHILD if ghost.now.adopted and 0 < number <= MAX_PID and result in STATUSES:
+            case GhostReport.CHILD if (
+                ghost.now.adopted and 0 < number <= MAX_PID and result in STATUSES
+            ):
                 self._take_child(ghost, number, result)
-            case Report.REAPED:
+            case GhostReport.REAPED:
                 self.apply(ghost, life.on_child_reaped, number)
-            case Report.ALONE:
+            case GhostReport.ALONE:
                 self.apply(ghost, life.on_alone)
 
     def _take_child(self, ghost: Cell[Ghost], pid: int, status: int) -> None:

@@ -18,7 +18,7 @@ from ssi.node.process.driver import Driver
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle import peer as life
 from ssi.node.process.lifecycle.effects import Effect
-from ssi.node.process.lifecycle.peer import Peer
+from ssi.node.process.lifecycle.peer import GroupPeer
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.recovery import Recovery
 from ssi.node.process.standins import StandIns
@@ -36,7 +36,7 @@ class ListGroups(Request[Sequence[Pid]], kind="groups-list"):
     """Name the caller's groups and sessions that have members here."""
 
 
-class Groups(Driver[Peer]):
+class Groups(Driver[GroupPeer]):
     """The numbers of this node's groups and sessions on other nodes, and the other way round."""
 
     def __init__(
@@ -48,17 +48,17 @@ class Groups(Driver[Peer]):
         stand_ins: StandIns,
         kernel: LocalKernel,
     ) -> None:
-        super().__init__(Peer, "peers", rpc, kernel)
+        super().__init__(GroupPeer, "peers", rpc, kernel)
         self._bodies = bodies
         self._stand_ins = stand_ins
         bodies.report_groups = self.report
         ics.serve(GroupsUsed.answered_by(self._answer_used))
         recovery.serve(ListGroups.answered_by(self._answer_list))
 
-    def _get_peer(self, node: int) -> Cell[Peer]:
-        return self.get(str(node)) or self.add(Peer(str(node)))
+    def _get_peer(self, node: int) -> Cell[GroupPeer]:
+        return self.get(str(node)) or self.add(GroupPeer(str(node)))
 
-    def _act(self, cell: Cell[Peer], effect: Effect) -> None:
+    def _act(self, cell: Cell[GroupPeer], effect: Effect) -> None:
         del cell, effect  # Do.RESERVE
         self._kernel.reserve({number for peer in self for number in peer.used})
 

@@ -28,7 +28,7 @@ MOVES_S = 20.0
 """The other bodies get their ghosts after this time, even if a move is not over."""
 
 
-class Held:
+class HeldGhosts:
     """Starts held ghosts, and reports their changes."""
 
     def __init__(self, family: Family, launcher: Launcher, ics: Ics, recovery: Recovery) -> None:

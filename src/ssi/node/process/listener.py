@@ -60,7 +60,7 @@ class HeldCall(Value):
         return as_int(self.arguments[index])
 
 
-class Verdict(Value):
+class CallVerdict(Value):
     """A call's outcome: a result, an error number, or (neither) the kernel continues the call."""
 
     result: int = 0
@@ -72,9 +72,9 @@ class Verdict(Value):
     """A descriptor of ssid to duplicate into the caller; the new number is the result."""
 
 
-CONTINUE = Verdict(continues=True)
+CONTINUE = CallVerdict(continues=True)
 
-Judge = Callable[[HeldCall], Awaitable[Verdict]]
+Judge = Callable[[HeldCall], Awaitable[CallVerdict]]
 
 
 class Listener:
@@ -147,13 +147,13 @@ class Listener:
             verdict = await self._judge(call)
         except Exception:
             logger.exception("system call %d of %d", call.number, call.thread)
-            verdict = Verdict(error=errno.EIO)
+            verdict = CallVerdict(error=errno.EIO)
         self._send(call, verdict)
         is_answered = True
         del self._attended[call.id]
         self._porter.end_syscall(call.id)
 
-    def _send(self, call: HeldCall, verdict: Verdict) -> None:
+    def _send(self, call: HeldCall, verdict: CallVerdict) -> None:
         flags = _SECCOMP_USER_NOTIF_FLAG_CONTINUE if verdict.continues else 0
         try:
             error = verdict.error or self._write(call, verdict)
@@ -185,7 +185,7 @@ class Listener:
             os.close(fd)
         return 0
 
-    def _write(self, call: HeldCall, verdict: Verdict) -> int:
+    def _write(self, call: HeldCall, verdict: CallVerdict) -> int:
         """Write the verdict's bytes into the caller's memory; return the error number, or 0."""
         if verdict.written is None:
             return 0

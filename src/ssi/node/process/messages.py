@@ -16,7 +16,7 @@ from ssi.node.base.caller import Caller, Pid, PidOrZero, Uid
 from ssi.node.base.usage import Usage
 from ssi.node.cluster.ics.ics import Request
 from ssi.node.process.descriptors import MAX_FD, Descriptor
-from ssi.node.process.orders import CONTINUED, Got, Order
+from ssi.node.process.orders import CONTINUED, GhostOrder, Got
 
 Status = Annotated[int, range(CONTINUED + 1)]
 Fd = Annotated[int, range(MAX_FD + 1)]
@@ -96,7 +96,7 @@ class OrderGhost(Request[tuple[int, bytes]], kind="ghost-do"):
     """Make a call that only a member of the terminal's session may make: its result and data."""
 
     id: str
-    order: Order
+    order: GhostOrder
     fd: Fd
     value: Word
     size: Word

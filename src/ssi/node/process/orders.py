@@ -34,7 +34,7 @@ def is_final(status: int) -> bool:
     return status & 0x7F != 0x7F
 
 
-class Order(enum.IntEnum):
+class GhostOrder(enum.IntEnum):
     """Kinds of orders."""
 
     IOCTL = 3
@@ -49,17 +49,17 @@ class Order(enum.IntEnum):
     TAKEN = 17
 
 
-ANSWERED = frozenset({Order.IOCTL, Order.IOCTL_VALUE, Order.TERMINAL})
+ANSWERED = frozenset({GhostOrder.IOCTL, GhostOrder.IOCTL_VALUE, GhostOrder.TERMINAL})
 """The orders that have a result."""
 
 
-class Flag(enum.IntFlag):
+class OrderFlag(enum.IntFlag):
     """The flags of an order."""
 
     SETS = 2
 
 
-class Report(enum.IntEnum):
+class GhostReport(enum.IntEnum):
     """Kinds of reports."""
 
     HELLO = 1
@@ -73,7 +73,7 @@ class Report(enum.IntEnum):
     REAPED = 9
 
 
-class Hello(Value):
+class GhostHello(Value):
     """The signal settings that a process had before becoming a ghost."""
 
     blocked: int
@@ -85,7 +85,7 @@ class Hello(Value):
 
 
 def pack_order(
-    order: Order,
+    order: GhostOrder,
     *,
     fd: int = -1,
     number: int = 0,
@@ -106,14 +106,14 @@ def parse_report(data: bytes) -> tuple[int, int, int, bytes]:
     return kind, number, result, data[_REPORT.size :]
 
 
-def parse_hello(data: bytes) -> Hello:
+def parse_hello(data: bytes) -> GhostHello:
     """Return the hello in a report's data, or raise ProtocolError."""
     if len(data) != _HELLO.size:
         raise ProtocolError(f"a hello of {len(data)} bytes")
     blocked, ignored, death_signal, keeps = _HELLO.unpack(data)
     if death_signal > 64:
         raise ProtocolError(f"signal {death_signal}")
-    return Hello(blocked, ignored, death_signal, keeps)
+    return GhostHello(blocked, ignored, death_signal, keeps)
 
 
 class Got(Record):

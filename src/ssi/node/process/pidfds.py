@@ -24,12 +24,12 @@ from ssi.node.base.waiting import wait_readable
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
-from ssi.node.porter.frames import KIND_SHIFT, Kind
+from ssi.node.porter.frames import KIND_SHIFT, ObjectKind
 from ssi.node.porter.opened import kind_of
-from ssi.node.process.device import PATH, Device, Notify, Owner, Result, Wanted
+from ssi.node.process.device import PATH, Device, DeviceCall, Notify, Owner, Result
 from ssi.node.process.foreign import Foreign, is_forged
 from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
-from ssi.node.process.listener import CONTINUE, HeldCall, Verdict
+from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall
 from ssi.node.process.location import Locator
 from ssi.node.process.signals import INFO_SIZE
 
@@ -71,7 +71,7 @@ class Pidfds(Owner):
         """Handles of processes that have ended."""
         foreign.judges[SYS_PIDFD_OPEN] = self._open
         foreign.judges[SYS_PIDFD_SEND_SIGNAL] = self._send_signal
-        device.owners[Kind.PROCESS] = self
+        device.owners[ObjectKind.PROCESS] = self
         ics.serve(
             GetStartTime.answered_by(self._answer_start_time),
             WaitExit.answered_by(self._answer_wait_exit),
@@ -79,7 +79,7 @@ class Pidfds(Owner):
 
     # -- the calls -------------------------------------------------------------------------------
 
-    async def _open(self, call: HeldCall) -> Verdict:
+    async def _open(self, call: HeldCall) -> CallVerdict:
         pid, flags = call.int_at(0), call.int_at(1)
         if pid < 0 or flags & ~NONBLOCK or self._foreign.is_here(call, pid):
             return CONTINUE
@@ -90,22 +90,24 @@ class Pidfds(Owner):
         if reply.error:
             reply = await self._foreign.ask_where(GetStartTime(pid))
         if reply.error:
-            return Verdict(error=reply.error)
-        handle = Kind.PROCESS << KIND_SHIFT | (reply.result & MAX_START_TIME) << PID_BITS | pid
-        return Verdict(fd=await self._device.open(handle, os.O_RDWR | flags))
+            return CallVerdict(error=reply.error)
+        handle = (
+            ObjectKind.PROCESS << KIND_SHIFT | (reply.result & MAX_START_TIME) << PID_BITS | pid
+        )
+        return CallVerdict(fd=await self._device.open(handle, os.O_RDWR | flags))
 
-    async def _send_signal(self, call: HeldCall) -> Verdict:
+    async def _send_signal(self, call: HeldCall) -> CallVerdict:
         fd, number, address = call.int_at(0), call.int_at(1), call.arguments[2]
         pid, start_time = await self._find(call.thread, fd, number)
         if not pid:
             return CONTINUE
         if call.int_at(3):
-            return Verdict(error=errno.EINVAL)
+            return CallVerdict(error=errno.EINVAL)
         info = read_memory(call.thread, address, INFO_SIZE) if address else b""
         if info and int.from_bytes(info[:4], "little", signed=True) != number:
-            return Verdict(error=errno.EINVAL)
+            return CallVerdict(error=errno.EINVAL)
         if info and is_forged(info):
-            return Verdict(error=errno.EPERM)
+            return CallVerdict(error=errno.EPERM)
         return await self._foreign.send(call, pid, 0, number, info, start_time)
 
     async def _find(self, thread: int, fd: int, number: int) -> tuple[int, int]:
@@ -115,14 +117,14 @@ class Pidfds(Owner):
         """
         if _is_device(thread, fd):
             handle = await self._device.find_handle(read_caller(thread).pid, fd)
-            return _unpack(handle) if kind_of(handle) == Kind.PROCESS else (0, 0)
+            return _unpack(handle) if kind_of(handle) == ObjectKind.PROCESS else (0, 0)
         if number == signal.SIGSTOP and self._locator.is_ghost(pid := _pid_of(thread, fd)):
             return pid, 0
         return 0, 0
 
     # -- operations on a descriptor --------------------------------------------------------------
 
-    async def poll(self, wanted: Wanted, events: int, notify: Notify | None) -> Result:
+    async def poll(self, wanted: DeviceCall, events: int, notify: Notify | None) -> Result:
         """Return whether the process has ended."""
         handle = wanted.handle
         if handle in self._ended:

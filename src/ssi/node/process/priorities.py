@@ -20,7 +20,7 @@ from ssi.node.process.attributes import LAYOUTS, Attempt, make_call
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import NOBODY, Reply, reply_to
 from ssi.node.process.jobcontrol import group_of, list_people
-from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
+from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall, Judge
 from ssi.node.process.location import Locator
 
 GROUP = {"getpriority": os.PRIO_PGRP, "setpriority": os.PRIO_PGRP, "ioprio_get": 2, "ioprio_set": 2}
@@ -63,7 +63,7 @@ class Priorities:
             foreign.judges[number] = functools.partial(self._judge, name, foreign.judges[number])
         ics.serve(AttemptOnAll.answered_by(self._answer))
 
-    async def _judge(self, name: str, judge_one: Judge, call: HeldCall) -> Verdict:
+    async def _judge(self, name: str, judge_one: Judge, call: HeldCall) -> CallVerdict:
         which, who, value = (argument % 2**32 for argument in call.arguments[:3])
         if which not in {GROUP[name], GROUP[name] + 1}:
             return await judge_one(call)
@@ -78,7 +78,7 @@ class Priorities:
         request = AttemptOnAll(attempt, is_group, who)
         replies = [await self._rpc.ask_or(node, request, NOBODY) for node in self._rpc.alive]
         reply = merge_replies(name, replies)
-        return Verdict(error=reply.error) if reply.error else Verdict(reply.result)
+        return CallVerdict(error=reply.error) if reply.error else CallVerdict(reply.result)
 
     async def _answer(self, request: AttemptOnAll, _: Call) -> Reply:
         attempts = (dataclasses.replace(request.attempt, pid=one) for one in self._list(request))

@@ -23,15 +23,14 @@ from ssi.node.base.smallfiles import read_record
 from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
-from ssi.node.porter.frames import About, Flag, Frame, Kind, Operation, Type, end_of
-from ssi.node.process.device import Device, Owner, Result, Wanted
+from ssi.node.porter.frames import About, Flag, Frame, ObjectKind, ObjectOperation, Type, end_of
+from ssi.node.process.device import Device, DeviceCall, Owner, Result
 from ssi.node.process.jobcontrol import has_members, parent_of, refuses, session_of, stop_for
 from ssi.node.process.lifecycle.body import Body, on_lend
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.location import Locator
 from ssi.node.process.messages import OrderGhost
-from ssi.node.process.orders import BACKGROUND, Order
-from ssi.node.process.orders import Flag as OrderFlag
+from ssi.node.process.orders import BACKGROUND, GhostOrder, OrderFlag
 
 TIOCGPGRP = 0x540F
 TIOCSPGRP = 0x5410
@@ -99,15 +98,15 @@ class RemoteFiles(Owner):
         self._locator = locator
         self._bodies = locator.bodies
         self._device = device
-        device.owners[Kind.FILE] = self
+        device.owners[ObjectKind.FILE] = self
         self._stand_ins = locator.stand_ins
 
-    def _stop(self, wanted: Wanted, number: signal.Signals) -> int:
+    def _stop(self, wanted: DeviceCall, number: signal.Signals) -> int:
         if wanted.about & About.OF_GHOST:
             return errno.EREMOTEIO
         return stop_for(wanted.thread, number, self._stand_ins.pids)
 
-    def _lacks_terminal(self, wanted: Wanted) -> bool:
+    def _lacks_terminal(self, wanted: DeviceCall) -> bool:
         """Return whether the body has given its terminal to another group than the caller's."""
         body, _ = self._bodies.of(wanted.handle)
         if not body.now.foreground:
@@ -118,25 +117,26 @@ class RemoteFiles(Owner):
 
     # -- requests that the porter passes on ------------------------------------------------------
 
-    async def read(self, wanted: Wanted, size: int) -> Result:
+    async def read(self, wanted: DeviceCall, size: int) -> Result:
         """Read the descriptor, or stop the caller if another group has the terminal."""
         if wanted.about & About.IN_BACKGROUND or self._lacks_terminal(wanted):
             return Result(-self._stop(wanted, signal.SIGTTIN))
         answer = await self._do(
-            wanted, Frame(Type.CALL, Kind.FILE, Operation.READ, value=min(size, MAX_READ))
+            wanted,
+            Frame(Type.CALL, ObjectKind.FILE, ObjectOperation.READ, value=min(size, MAX_READ)),
         )
         if answer.value == BACKGROUND:
             return Result(-self._stop(wanted, signal.SIGTTIN))
         return answer
 
-    async def write(self, wanted: Wanted, data: bytes) -> Result:
+    async def write(self, wanted: DeviceCall, data: bytes) -> Result:
         """Write to a terminal that another group has, unless SIGTTOU stops the caller."""
         if error := self._stop(wanted, signal.SIGTTOU):
             return Result(-error)
-        call = Frame(Type.CALL, Kind.FILE, Operation.WRITE, Flag.FORCE, data=data)
+        call = Frame(Type.CALL, ObjectKind.FILE, ObjectOperation.WRITE, Flag.FORCE, data=data)
         return await self._do(wanted, call)
 
-    async def _do(self, wanted: Wanted, call: Frame) -> Result:
+    async def _do(self, wanted: DeviceCall, call: Frame) -> Result:
         body, fd = self._bodies.of(wanted.handle)
         owner, end = self._porter.owner(body.now.home), end_of(body.now.id, fd)
         flags = call.flags | (Flag.NONBLOCK if wanted.nonblock else 0)
@@ -144,18 +144,18 @@ class RemoteFiles(Owner):
         answer = await self._porter.ask(owner, call, wanted.number | AGAIN)
         return Result(answer.result, answer.data)
 
-    async def cancel(self, wanted: Wanted) -> None:
+    async def cancel(self, wanted: DeviceCall) -> None:
         """Interrupt a pending request."""
         with surviving("cancel a remote call", errno.EIO):  # no ghost is left
             owner = self._porter.owner(self._bodies.of(wanted.handle)[0].now.home)
-            self._porter.cancel_there(owner, Kind.FILE, wanted.number | AGAIN)
+            self._porter.cancel_there(owner, ObjectKind.FILE, wanted.number | AGAIN)
 
     # -- calls that the ghost makes, as a member of its terminal's session -----------------------
 
     async def _order(
         self,
         handle: int,
-        order: Order,
+        order: GhostOrder,
         value: int = 0,
         size: int = 0,
         data: bytes = b"",
@@ -170,12 +170,12 @@ class RemoteFiles(Owner):
             raise OSError(errno.EIO, str(error)) from error
 
     async def control(
-        self, wanted: Wanted, command: int, argument: int, data: bytes, returned: int
+        self, wanted: DeviceCall, command: int, argument: int, data: bytes, returned: int
     ) -> Result:
         """Do an ioctl."""
         body, _ = self._bodies.of(wanted.handle)
-        order = Order.IOCTL if data or returned else Order.IOCTL_VALUE
-        size = returned if order is Order.IOCTL else argument & 0xFFFFFFFF
+        order = GhostOrder.IOCTL if data or returned else GhostOrder.IOCTL_VALUE
+        size = returned if order is GhostOrder.IOCTL else argument & 0xFFFFFFFF
         send = functools.partial(self._order, wanted.handle, order, command, size)
         if returned:
             result = await send(data)
@@ -189,7 +189,7 @@ class RemoteFiles(Owner):
         self._bodies.apply(body, on_lend, _PID.unpack(data)[0])
         return Result(0)
 
-    async def _set(self, wanted: Wanted, send: Callable[[int], Awaitable[Result]]) -> Result:
+    async def _set(self, wanted: DeviceCall, send: Callable[[int], Awaitable[Result]]) -> Result:
         """Do an ioctl for which a process in the background is stopped.
 
         ssid checks for the background of a shell here; the ghost checks for the whole job at home.
@@ -226,7 +226,7 @@ class RemoteFiles(Owner):
         body = await self._find_above(read_caller(thread).pid)
         if body is None or not body.now.tty:
             return None
-        result = await self._order(self._bodies.handle_of(body, 0), Order.TERMINAL)
+        result = await self._order(self._bodies.handle_of(body, 0), GhostOrder.TERMINAL)
         if result.value < 0:
             return None
         handle = self._bodies.handle_of(body, result.value)

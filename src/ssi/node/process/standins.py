@@ -27,7 +27,7 @@ from ssi.node.process.driver import Driver
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle import standin as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll
-from ssi.node.process.lifecycle.standin import VISITORS, Phase, StandIn, User
+from ssi.node.process.lifecycle.standin import VISITORS, StandIn, StandInPhase, User
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.userland.launcher import LEADS, STAYS, Launcher, Program
 
@@ -46,7 +46,7 @@ def home_directory(node: int) -> str:
     return f"/devfs/.home{node}"
 
 
-class Place(NamedTuple):
+class Birthplace(NamedTuple):
     """Where a process is to be born."""
 
     session: int
@@ -110,7 +110,7 @@ class StandIns(Driver[StandIn]):
 
     # -- users -----------------------------------------------------------------------------------
 
-    async def use(self, user: User, place: Place) -> Cell[StandIn]:
+    async def use(self, user: User, place: Birthplace) -> Cell[StandIn]:
         """Return the stand-in below which `user` is to be born; raises SsiError.
 
         The visitors' stand-in replaces a parent whose PID is in no node's range (each node has such
@@ -149,7 +149,7 @@ class StandIns(Driver[StandIn]):
 
     # -- starts ----------------------------------------------------------------------------------
 
-    async def _have_group(self, user: User, place: Place) -> None:
+    async def _have_group(self, user: User, place: Birthplace) -> None:
         """Have the group here that `user` is to join; other processes may have brought it."""
         group, session = place.group, place.session
         if group in {0, session}:
@@ -159,7 +159,7 @@ class StandIns(Driver[StandIn]):
         if has_stand_in or session not in map(kernel.session_of, kernel.list_group(group)):
             await self._have(user, group, place)
 
-    async def _have(self, user: User, pid: int, place: Place) -> Cell[StandIn]:
+    async def _have(self, user: User, pid: int, place: Birthplace) -> Cell[StandIn]:
         """Find or start the stand-in `pid` for `user`, 0 for the visitors'; raises SsiError."""
         key = str(pid) if pid else f"{VISITORS}{place.devices}"
         if not pid or not self._kernel.has_substitutes:
@@ -177,17 +177,19 @@ class StandIns(Driver[StandIn]):
                 raise
         return await self._have_as(key, user, place)
 
-    def _needs_substitute(self, pid: int, place: Place) -> bool:
+    def _needs_substitute(self, pid: int, place: Birthplace) -> bool:
         """Return whether a process, a group, a session or an unfit stand-in has the number."""
         if one := self.get(str(pid)):
-            is_bound = one.now.phase is Phase.LIVES and bool(origin_of(place.session))
+            is_bound = one.now.phase is StandInPhase.LIVES and bool(origin_of(place.session))
             return is_bound and not place.leads and self._kernel.session_of(pid) != place.session
         if self._kernel.session_of(pid):
             return not self._kernel.is_ending(pid)
         return self._kernel.is_in_use(pid)
 
-    async def _have_as(self, key: str, user: User, place: Place) -> Cell[StandIn]:
-        await self.wait_for(lambda: not ((one := self.get(key)) and one.now.phase is Phase.ENDING))
+    async def _have_as(self, key: str, user: User, place: Birthplace) -> Cell[StandIn]:
+        await self.wait_for(
+            lambda: not ((one := self.get(key)) and one.now.phase is StandInPhase.ENDING)
+        )
         if (one := self.get(key)) is None:
             new = StandIn(key, int(key) if key.isdigit() else 0, place.devices, leads=True)
             if not self._kernel.is_ending(new.pid):
@@ -196,12 +198,12 @@ class StandIns(Driver[StandIn]):
             one = self.add(dataclasses.replace(new, leads=leads))
             self._tasks.spawn(self._connect(one, place))
         self.apply(one, life.on_use, user, starts=True)
-        await self.wait_for(lambda: one.now.phase is not Phase.STARTING)
-        if one.now.phase is not Phase.LIVES:
+        await self.wait_for(lambda: one.now.phase is not StandInPhase.STARTING)
+        if one.now.phase is not StandInPhase.LIVES:
             raise SsiError(one.now.failure or f"stand-in {key} has ended")
         return one
 
-    async def _fork(self, one: Cell[StandIn], place: Place) -> None:
+    async def _fork(self, one: Cell[StandIn], place: Birthplace) -> None:
         if one.now.is_for_visitors:
             program = Program(
                 [], {}, home_directory(one.now.devices), visitors=bool(self._kernel.has_mounts)
@@ -234,7 +236,7 @@ class StandIns(Driver[StandIn]):
         with contextlib.suppress(OSError, SsiError):  # any failure of the start leaves no process
             self._kernel.kill(await start)
 
-    def _find_above(self, pid: int, place: Place) -> int:
+    def _find_above(self, pid: int, place: Birthplace) -> int:
         """Return the parent for a stand-in, which the real process may replace later."""
         above = dict(itertools.pairwise(place.parents)).get(pid, place.session)
         # A process that is here itself has no stand-in.
@@ -244,7 +246,7 @@ class StandIns(Driver[StandIn]):
     async def _connect(
         self,
         one: Cell[StandIn],
-        place: Place | None = None,
+        place: Birthplace | None = None,
         children: Mapping[str, int] | None = None,
     ) -> None:
         """Connect to a stand-in. Start it first at `place`, or name its `children` afterwards."""
@@ -342,11 +344,11 @@ class StandIns(Driver[StandIn]):
             return None
         if one and not one.now.leads and group != pid:
             try:
-                await self._have_group(one, Place(session, group, one.now.devices))
+                await self._have_group(one, Birthplace(session, group, one.now.devices))
             finally:
                 self.note_start(one)
         await self.wait_for(lambda: one is None or one.now.is_gone or not one.now.starting)
-        if one is None or one.now.phase is not Phase.LIVES:
+        if one is None or one.now.phase is not StandInPhase.LIVES:
             raise SsiError("its stand-in has ended")
         return None if _list_below(one) else one
 

@@ -18,10 +18,10 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process.ghosts import STOPPED
-from ssi.node.process.held import Held
+from ssi.node.process.held import HeldGhosts
 from ssi.node.process.lifecycle import ghost as life
-from ssi.node.process.lifecycle.body import Body, Phase
-from ssi.node.process.lifecycle.ghost import Ghost, Kind
+from ssi.node.process.lifecycle.body import Body, BodyPhase
+from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.location import Locator
@@ -87,7 +87,7 @@ class Seeker:
 class Witness:
     """The side of each other node. From the first request on, it watches for the child's end."""
 
-    def __init__(self, locator: Locator, held: Held, ics: Ics) -> None:
+    def __init__(self, locator: Locator, held: HeldGhosts, ics: Ics) -> None:
         self._locator = locator
         self._ghosts = locator.ghosts
         self._kernel = locator.kernel
@@ -142,12 +142,12 @@ class Witness:
 
     def _is_proxy(self, pid: int) -> bool:
         """Return whether the process here may end although the child lives."""
-        others = (one for one in self._ghosts if one.pid == pid and one.kind is not Kind.GHOST)
+        others = (one for one in self._ghosts if one.pid == pid and one.kind is not GhostKind.GHOST)
         return pid in self._locator.stand_ins or any(others)
 
     def _watch(self, parent: int, pid: int) -> None:
         """Begin to watch the child's body, or its process at home, if this node has either."""
-        here = (one for one in self._locator.bodies.cells if one.now.phase is Phase.HERE)
+        here = (one for one in self._locator.bodies.cells if one.now.phase is BodyPhase.HERE)
         body = next((one for one in here if pid in {one.now.pid, one.now.known_as}), None)
         is_at_home = origin_of(pid) == self._locator.node and self._kernel.exists(pid)
         if body or (is_at_home and not self._is_proxy(pid)):

@@ -16,7 +16,7 @@ from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import close_by_thread, wait_at_most
 from ssi.node.process.device import get_descriptor
 from ssi.node.process.foreign import Foreign
-from ssi.node.process.listener import CONTINUE, HeldCall, Verdict
+from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall
 from ssi.node.process.location import Locator
 from ssi.node.userland.command import start_in_userland
 from ssi.node.userland.launcher import Launcher, Program
@@ -36,16 +36,16 @@ class Tracers:
         self._tasks = Tasks()
         foreign.judges[SYS_PTRACE] = self._judge
 
-    async def _judge(self, call: HeldCall) -> Verdict:
+    async def _judge(self, call: HeldCall) -> CallVerdict:
         pid = call.int_at(1)
         if not self._locator.only_holds_pid(pid):
             return CONTINUE
         node = await self._foreign.find(pid)
         if node is None:
-            return Verdict(error=errno.ESRCH)
+            return CallVerdict(error=errno.ESRCH)
         text = f"process {pid} runs on node{node}: put `onnode {node}` before this command"
         await wait_at_most(SAYS_S, asyncio.shield(self._tasks.spawn(self._say(call, text))))
-        return Verdict(error=errno.EREMOTE)
+        return CallVerdict(error=errno.EREMOTE)
 
     async def _say(self, call: HeldCall, text: str) -> None:
         """Have a process of the caller's user write to its standard error, which may block."""

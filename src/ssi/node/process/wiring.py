@@ -17,7 +17,7 @@ from ssi.node.process.family import Family
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.ghosts import Ghosts
 from ssi.node.process.groups import Groups
-from ssi.node.process.held import Held
+from ssi.node.process.held import HeldGhosts
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.location import Locator
 from ssi.node.process.recovery import Recovered, Recovery
@@ -51,7 +51,7 @@ class ProcessTable:
         self.locator = Locator(cluster.node, ghosts, bodies, stand_ins, self.groups, kernel)
         self.foreign = Foreign(cluster, rpc, launcher, self.locator, ics)
         self.family = Family(rpc, self.locator, ics)
-        self._held = Held(self.family, launcher, ics, recovery)
+        self._held = HeldGhosts(self.family, launcher, ics, recovery)
         Seeker(rpc, self.locator)
         Witness(self.locator, self._held, ics)
         recovery.chores[Recovered.ALL].append(porter.wait_ready)  # a leaving process gets a ghost

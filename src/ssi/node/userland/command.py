@@ -29,7 +29,7 @@ Sink = Callable[[str, bytes], Awaitable[None]]
 """Takes bytes of the output of that name; waits while the receiver does not use them."""
 
 
-class Child(Value):
+class StartedProcess(Value):
     """A process that was started: the leader of a group, and how to wait for its end."""
 
     pid: int
@@ -37,7 +37,7 @@ class Child(Value):
     """Returns the status: negative for a signal."""
 
 
-Start = Callable[[Sequence[int]], Awaitable[Child]]
+Start = Callable[[Sequence[int]], Awaitable[StartedProcess]]
 """Starts a process with the given descriptors, numbered from 0; raises OSError."""
 
 
@@ -46,7 +46,7 @@ def start_in_ramdisk(
 ) -> Start:
     """Return a function that starts a program of the ramdisk, optionally in a new session."""
 
-    async def start(fds: Sequence[int]) -> Child:
+    async def start(fds: Sequence[int]) -> StartedProcess:
         stdin, stdout, stderr = fds
         process = await asyncio.create_subprocess_exec(
             *argv,
@@ -59,7 +59,7 @@ def start_in_ramdisk(
         # Unlike the daemons, the command may take much memory; the OOM killer may then kill it.
         with surviving("set a command's OOM score", errno.ENOENT, errno.ESRCH):
             write_bytes(f"/proc/{process.pid}/oom_score_adj", b"0")
-        return Child(process.pid, process.wait)
+        return StartedProcess(process.pid, process.wait)
 
     return start
 
@@ -78,10 +78,10 @@ def start_in_userland(launcher: Launcher, program: Program) -> Start:
     """Return a function that starts a program through the launcher, or raise SsiError."""
     check_mounted()
 
-    async def start(fds: Sequence[int]) -> Child:
+    async def start(fds: Sequence[int]) -> StartedProcess:
         key = f"{PREFIX}{next(_numbers)}"
         pid = await launcher.start(key, program, fds)
-        return Child(pid, functools.partial(_collect, launcher, key))
+        return StartedProcess(pid, functools.partial(_collect, launcher, key))
 
     return start
 
@@ -103,7 +103,7 @@ async def _collect(launcher: Launcher, key: str) -> int:
     return os.waitstatus_to_exitcode(status)
 
 
-class Command:
+class HostCommand:
     """One command, run once."""
 
     def __init__(self, sink: Sink, used: Callable[[int], Awaitable[None]]) -> None:
@@ -111,7 +111,7 @@ class Command:
         self._sink = sink
         self._used = used
         self._stdin: asyncio.Queue[bytes] = asyncio.Queue()
-        self._child: Child | None = None
+        self._child: StartedProcess | None = None
         self._ended = False
         self._early: list[int] = []
         self.taken = 0
@@ -147,7 +147,7 @@ class Command:
                 raise
 
     async def _follow(
-        self, child: Child, stdin: Input, outputs: Mapping[str, CommandOutput]
+        self, child: StartedProcess, stdin: Input, outputs: Mapping[str, CommandOutput]
     ) -> int:
         for number in self._early:
             self.kill(number)
@@ -163,7 +163,7 @@ class Command:
                 output.end()
         return status if status >= 0 else 128 - status
 
-    async def _hang_up(self, child: Child) -> None:
+    async def _hang_up(self, child: StartedProcess) -> None:
         self.kill(signal.SIGHUP)
         self.kill(signal.SIGCONT)  # a stopped process could not act on SIGHUP
         try:

@@ -15,9 +15,9 @@ from ssi.common.packets import Kind, Packet, Used
 from ssi.common.tools import BIN, PATH
 from ssi.common.wire import Message, decode, get_flag, get_int, get_object, get_text
 from ssi.node.userland.command import (
-    Child,
-    Command,
+    HostCommand,
     Start,
+    StartedProcess,
     check_mounted,
     start_in_ramdisk,
     start_in_userland,
@@ -55,7 +55,7 @@ class _Running:
         self.number = number
         self.arguments = bytearray()
         self.credits = {kind: Credit(packets.WINDOW) for kind in OUTPUTS.values()}
-        self.command = Command(self._send, self._give_credit)
+        self.command = HostCommand(self._send, self._give_credit)
         self.streams: Streams | None = None
         self.task: asyncio.Task[None] | None = None
         self._used = Used(Kind.STDIN, line.post, number)
@@ -168,7 +168,7 @@ class Commands:
             return start_in_ramdisk(argv, ENVIRONMENT | given, session=session)
         check_mounted()
 
-        async def start(fds: Sequence[int]) -> Child:
+        async def start(fds: Sequence[int]) -> StartedProcess:
             if not self._of_root:
                 await self._launcher.wait_connected()  # the userland is complete then
                 self._of_root = await in_userland(read_variables)

@@ -16,7 +16,7 @@ from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.wire import CHUNK, Record
 from ssi.node.cluster.ics.ics import Call, Request
 from ssi.node.userland import local
-from ssi.node.userland.command import Child, Command, start_in_userland
+from ssi.node.userland.command import HostCommand, StartedProcess, start_in_userland
 from ssi.node.userland.launcher import Launcher, Program
 
 NOT_EXECUTABLE, NOT_FOUND = 126, 127  # as a shell has it
@@ -144,7 +144,7 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
     launch = start_in_userland(launcher, program)
     started = asyncio.Event()
 
-    async def start(fds: Sequence[int]) -> Child:
+    async def start(fds: Sequence[int]) -> StartedProcess:
         with releasing(program):
             child = await launch(fds)
         started.set()
@@ -156,7 +156,7 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
     async def send_used(count: int) -> None:
         await call.send(FromCommand(used=count))
 
-    command = Command(send, send_used)
+    command = HostCommand(send, send_used)
     relaying = asyncio.create_task(_relay_input(call, command, started))
     try:
         return await command.run(start)
@@ -167,7 +167,7 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
         relaying.cancel()
 
 
-async def _relay_input(call: Call, command: Command, started: asyncio.Event) -> None:
+async def _relay_input(call: Call, command: HostCommand, started: asyncio.Event) -> None:
     """Report the start, and then pass on input and signals."""
     await started.wait()
     await call.send(FromCommand())

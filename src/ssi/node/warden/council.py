@@ -39,7 +39,7 @@ class Death(Record):
     left: bool = False
 
 
-class Report(Record):
+class WardenReport(Record):
     """A warden's whole state, which the warden sends to the other wardens again and again."""
 
     node: NodeNumber
@@ -59,10 +59,10 @@ class Report(Record):
 class Council:
     """The last reports of the nodes whose deaths are not confirmed."""
 
-    def __init__(self, own: Report, turn_s: float) -> None:
+    def __init__(self, own: WardenReport, turn_s: float) -> None:
         """Within `turn_s`, a side notices a split, and its victims stop."""
         self.own = own
-        self.others: dict[int, Report] = {}
+        self.others: dict[int, WardenReport] = {}
         self.fallen: set[int] = set()
         """The dead nodes that the ring still has."""
         self._turn_s = turn_s
@@ -72,7 +72,7 @@ class Council:
         """Since when a node is missed. A suspect that returns stays a suspect, as for the DLM."""
         self._ended: set[str] = set()
 
-    def on_report(self, report: Report, now_s: float) -> None:
+    def on_report(self, report: WardenReport, now_s: float) -> None:
         """Take another warden's report."""
         known = self.others.get(report.node)
         if report.boot in self._ended:
@@ -179,7 +179,7 @@ class Council:
     def _judge(self, victim: int) -> Verdict:
         return self.convene().judge(self.own.node, victim)
 
-    def list_victims(self, now_s: float) -> list[Report]:
+    def list_victims(self, now_s: float) -> list[WardenReport]:
         """Return the nodes that this node must fence now."""
         return [
             self.others[node]

@@ -16,7 +16,7 @@ from ssi.common.hostmessages import Fence, Fenced
 from ssi.common.line import Line
 from ssi.common.machine import Bmc
 from ssi.node.warden import agents
-from ssi.node.warden.council import Council, Death, Report
+from ssi.node.warden.council import Council, Death, WardenReport
 
 logger = logging.getLogger(__name__)
 
@@ -70,7 +70,7 @@ class Fencing:
             await self._obey_slot()
             await asyncio.sleep(SLOT_S)
 
-    async def _guard(self, other: Report) -> None:
+    async def _guard(self, other: WardenReport) -> None:
         def is_victim() -> bool:
             return any(
                 one.boot == other.boot for one in self._council.list_victims(time.monotonic())
@@ -88,7 +88,7 @@ class Fencing:
                 task.cancel()
         self._bury(other)
 
-    async def _watch_power(self, other: Report, checking: asyncio.Task[Bmc]) -> None:
+    async def _watch_power(self, other: WardenReport, checking: asyncio.Task[Bmc]) -> None:
         """Confirm the death of a quiet machine whose power is off: that needs no turn.
 
         A suspect is not watched: another side's fence would change the order of the turns.
@@ -106,7 +106,7 @@ class Fencing:
                     return
             await asyncio.sleep(POWER_S)
 
-    def _bury(self, other: Report) -> None:
+    def _bury(self, other: WardenReport) -> None:
         self._council.bury(other.node, Death(other.boot))
         self._changes.notify()
 

@@ -19,7 +19,7 @@ from ssi.node.base.processes import WARDEN_LOG
 from ssi.node.base.settings import BOOT_ID, MIRROR, OF_WARDEN, read_settings
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.warden import agents, network
-from ssi.node.warden.council import Report
+from ssi.node.warden.council import WardenReport
 from ssi.node.warden.lease import Lease
 from ssi.node.warden.warden import Warden
 
@@ -68,7 +68,7 @@ async def _prepare(machine: Machine) -> Warden:
     # Like a serial line, a terminal that stays open here survives a restart of ssid.
     ours, theirs = os.openpty()
     tty.setraw(theirs)
-    own = Report(
+    own = WardenReport(
         machine.node,
         boot,
         bmc=machine.bmc,

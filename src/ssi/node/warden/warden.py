@@ -35,7 +35,7 @@ from ssi.common.tagged import Dispatcher
 from ssi.node.cluster.dlm import has_lockspace
 from ssi.node.cluster.silence import send_leave
 from ssi.node.warden import agents
-from ssi.node.warden.council import Council, Death, Rank, Report
+from ssi.node.warden.council import Council, Death, Rank, WardenReport
 from ssi.node.warden.fencing import Fencing
 from ssi.node.warden.gossip import ReportExchange
 from ssi.node.warden.lease import Lease
@@ -57,7 +57,12 @@ class Warden:
     """Admits this machine, takes silent machines out of the ring, and notifies ssid of deaths."""
 
     def __init__(
-        self, machine: Machine, own: Report, line: Line, lease: Lease | None, watchdog_s: float
+        self,
+        machine: Machine,
+        own: WardenReport,
+        line: Line,
+        lease: Lease | None,
+        watchdog_s: float,
     ) -> None:
         charter = machine.charter
         self._key = base64.b64decode(derive_key(charter.secret, "ics"))

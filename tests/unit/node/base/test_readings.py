@@ -10,12 +10,12 @@ import time
 
 import pytest
 
-from ssi.node.base.fuse import Op, Request
+from ssi.node.base.fuse import FuseRequest, Op
 from ssi.node.base.fusechannel import Readings
 
 
-def reading(reader: int, offset: int, size: int) -> Request:
-    return Request(
+def reading(reader: int, offset: int, size: int) -> FuseRequest:
+    return FuseRequest(
         8, Op.READ, 70000, 0, reader, struct.pack("=QQIIQII", 0, offset, size, 0, 0, 0, 0)
     )
 

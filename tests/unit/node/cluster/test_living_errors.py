@@ -12,7 +12,7 @@ from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.ipc.undoers import HasEnded, Undoers
 from ssi.node.porter.heirs import Heirs, ListSnapshots
 from ssi.node.process.driver import Driver
-from ssi.node.process.lifecycle.table import Cell, Entry
+from ssi.node.process.lifecycle.table import Cell, TableEntry
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def test_a_refused_request_of_the_process_table_is_sent_again(connect, caplog):
         apply=lambda *args: answers.append(args[-1]),
     )
     send = SimpleNamespace(node=2, request=HasEnded(100))
-    asyncio.run(Driver._send(driver, Cell(Entry("a")), send, None))
+    asyncio.run(Driver._send(driver, Cell(TableEntry("a")), send, None))
     assert answers == ["taken"]
     assert "giving up" not in caplog.text
 

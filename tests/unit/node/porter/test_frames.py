@@ -7,14 +7,22 @@ import pytest
 
 from ssi.common.errors import ProtocolError
 from ssi.node.cluster.state.objects import Home
-from ssi.node.porter.frames import SIZE, Frame, Kind, Operation, Peer, Type, pack_peers
+from ssi.node.porter.frames import (
+    SIZE,
+    Frame,
+    ObjectKind,
+    ObjectOperation,
+    PorterPeer,
+    Type,
+    pack_peers,
+)
 
 
 def test_a_frame_is_read_as_it_was_packed() -> None:
     frame = Frame(
         Type.CALL,
-        Kind.FIFO,
-        Operation.WRITE,
+        ObjectKind.FIFO,
+        ObjectOperation.WRITE,
         3,
         owner=0xABCDEF01,
         value=7,
@@ -40,7 +48,7 @@ def test_a_node_has_another_owner_in_each_life() -> None:
 
 
 def test_peers_are_packed_one_behind_the_other() -> None:
-    peer = Peer(5, "192.168.50.5", b"x" * 32, b"y" * 32)
+    peer = PorterPeer(5, "192.168.50.5", b"x" * 32, b"y" * 32)
     packed = pack_peers([peer, peer])
     assert packed[:8] == b"\5\0\0\0\xc0\xa8\x32\5"
     assert len(packed) == 2 * 72

@@ -15,7 +15,7 @@ from ssi.common.errors import NodeLost
 from ssi.node.cluster.ics.ics import Handler, Request
 from ssi.node.cluster.state.objects import Home
 from ssi.node.cluster.state.view import View
-from ssi.node.porter.frames import Kind
+from ssi.node.porter.frames import ObjectKind
 from ssi.node.porter.heirs import PIECE, Heirs
 from ssi.node.porter.snapshots import Snapshots
 
@@ -39,8 +39,8 @@ class Nodes:
         )
         porter: Any = SimpleNamespace(settle=_settle)
         ics: Any = SimpleNamespace(serve=lambda *entries: handlers.update(entries))
-        snapshots = Snapshots(Kind.QUEUE, self.directories[node])
-        return Heirs(Kind.QUEUE, snapshots, porter, cluster, rpc, ics)
+        snapshots = Snapshots(ObjectKind.QUEUE, self.directories[node])
+        return Heirs(ObjectKind.QUEUE, snapshots, porter, cluster, rpc, ics)
 
     def lose(self, node: int, before: str = "list") -> None:
         """Have a node die before this request."""

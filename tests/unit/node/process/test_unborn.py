@@ -8,7 +8,7 @@ import pytest
 
 from ssi.node.process.family import Family
 from ssi.node.process.kernel import LocalKernel
-from ssi.node.process.lifecycle.ghost import Ghost, Kind, Phase
+from ssi.node.process.lifecycle.ghost import Ghost, GhostKind, GhostPhase
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.users import Users
 
@@ -24,8 +24,8 @@ def test_the_record_goes_and_the_process_stays(tmp_path, name, body):
         apply=lambda one, event, **how: phases.append(event(one.now, **how).phase)
     )
     with subprocess.Popen([tmp_path / name], stdin=subprocess.PIPE) as process:
-        unborn = Ghost("a", process.pid, 2, 0, kind=Kind.PLACEHOLDER, users=Users(ended=True))
+        unborn = Ghost("a", process.pid, 2, 0, kind=GhostKind.PLACEHOLDER, users=Users(ended=True))
         Family._retire(
             SimpleNamespace(_ghosts=ghosts, locator=locator, _kernel=LocalKernel()), Cell(unborn)
         )
-    assert phases == [Phase.GONE]
+    assert phases == [GhostPhase.GONE]

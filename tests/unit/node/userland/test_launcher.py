@@ -22,7 +22,7 @@ import pytest
 
 from ssi.host.build import compiled, native
 from ssi.node.base.caller import read_caller, read_memory
-from ssi.node.process.listener import CONTINUE, HeldCall, Listener, Verdict
+from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall, Listener
 from ssi.node.userland.launcher import LISTENER, MAX_PACKET, Launcher, Program
 from support.clusters import is_root
 
@@ -219,7 +219,7 @@ def test_a_reused_thread_number_lends_nobodys_rights(path: Path) -> None:
     seen: list[str] = []
 
     async def scene(launcher: Launcher) -> None:
-        async def judge(call: HeldCall) -> Verdict:
+        async def judge(call: HeldCall) -> CallVerdict:
             seen.append(str(read_caller(call.thread).pid == call.thread))
             os.kill(call.thread, signal.SIGKILL)
             await launcher.wait("caller")

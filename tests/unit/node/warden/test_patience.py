@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from ssi.node.warden.council import Council, Death, Rank, Report
+from ssi.node.warden.council import Council, Death, Rank, WardenReport
 from ssi.node.warden.patience import Patience
 
 TOKEN_MS, WATCHDOG_S, TURN_S = 3000, 20, 12
@@ -20,7 +20,7 @@ def make(own, count, joiners=()):
     """Return the council of one node of a whole ring."""
     ring = frozenset(range(1, count + 1))
     reports = {
-        n: Report(n, f"boot{n}", rank=Rank.JOINER if n in joiners else Rank.VOTER, ring=ring)
+        n: WardenReport(n, f"boot{n}", rank=Rank.JOINER if n in joiners else Rank.VOTER, ring=ring)
         for n in ring
     }
     council = Council(reports.pop(own), TURN_S)
@@ -125,7 +125,7 @@ def test_a_dead_node_is_taken_out_of_its_ring_and_out_of_no_later_ring():
         council.bury(node, Death(f"boot{node}"))
     council.compare_ring(frozenset({1, 2, 3}), 1)
     assert council.fallen == {2, 3}
-    council.on_report(Report(2, "again"), 2)
+    council.on_report(WardenReport(2, "again"), 2)
     assert council.fallen == {3}
     for ring in {1, 2}, {1, 2, 3}:
         council.compare_ring(frozenset(ring), 3)

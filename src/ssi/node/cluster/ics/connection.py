@@ -12,7 +12,7 @@ from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message
 from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.waiting import wait_at_most
-from ssi.node.cluster.ics.known import Hello, parse_hello
+from ssi.node.cluster.ics.known import IcsHello, parse_hello
 from ssi.node.cluster.ics.lines import Lines, secure
 from ssi.node.cluster.ics.parts import render
 
@@ -59,11 +59,11 @@ class TlsConnection(Lines):
             set_options(connection, slack)
             return cls(await secure(connection, context, comes=comes) if context else connection)
 
-    def greet(self, hello: Hello) -> None:
+    def greet(self, hello: IcsHello) -> None:
         """Send this node's hello."""
         self.post(wire.encode(hello.message()))
 
-    async def receive_hello(self) -> Hello:
+    async def receive_hello(self) -> IcsHello:
         """Return the peer's hello; raises ProtocolError."""
         line = await self.receive()
         if line is None:

@@ -14,7 +14,7 @@ from ssi.node.base.complaints import Complaints
 from ssi.node.base.smallfiles import on_failure
 from ssi.node.cluster.ics.connection import HELLO_S, TlsConnection
 from ssi.node.cluster.ics.endpoints import Endpoints
-from ssi.node.cluster.ics.known import Hello, Known
+from ssi.node.cluster.ics.known import IcsHello, Known
 from ssi.node.cluster.ics.secure import Security
 from ssi.node.cluster.ics.server import Handler, Server
 
@@ -89,7 +89,7 @@ class Gate:
 
     async def _admit(
         self, come: socket.socket, address: str, security: Security
-    ) -> tuple[TlsConnection, Hello]:
+    ) -> tuple[TlsConnection, IcsHello]:
         """Return a connection with a daemon of the cluster, and its hello."""
         self._strangers.append(address)
         try:
@@ -102,7 +102,7 @@ class Gate:
         finally:
             self._strangers.remove(address)
 
-    async def _check_hello(self, connection: TlsConnection, address: str) -> Hello:
+    async def _check_hello(self, connection: TlsConnection, address: str) -> IcsHello:
         try:
             hello = await connection.receive_hello()
             if address != self._endpoints.address(hello.node):
@@ -114,7 +114,7 @@ class Gate:
             raise
         return hello
 
-    async def _serve(self, connection: TlsConnection, hello: Hello, address: str) -> None:
+    async def _serve(self, connection: TlsConnection, hello: IcsHello, address: str) -> None:
         """Answer the calls of one node until the connection ends."""
         self._lose(hello.node)  # the node's ssid has been restarted
         self._guests[hello.node] = connection

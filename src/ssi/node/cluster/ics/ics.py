@@ -15,7 +15,7 @@ from ssi.node.cluster.ics.client import Client, Stream
 from ssi.node.cluster.ics.connection import Take
 from ssi.node.cluster.ics.endpoints import Endpoints
 from ssi.node.cluster.ics.gate import Gate
-from ssi.node.cluster.ics.known import Hello, Known
+from ssi.node.cluster.ics.known import IcsHello, Known
 from ssi.node.cluster.ics.link import Link
 from ssi.node.cluster.ics.parts import T
 from ssi.node.cluster.ics.request import A, Request
@@ -64,7 +64,7 @@ class Ics:
         self.node = node
         self._endpoints = endpoints or Endpoints()
         self._secure = secure
-        self._known = Known(Hello(cluster, node, boot))
+        self._known = Known(IcsHello(cluster, node, boot))
         self._handlers: dict[str, Handler] = dict([Ping.answered_by(_answer_ping)])
         self._gate = Gate(self._known, self._handlers, self._endpoints)
         self._key: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()

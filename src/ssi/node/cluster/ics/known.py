@@ -18,7 +18,7 @@ MAX_NAME = 64
 MAX_VERSION = 2**31
 
 
-class Hello(Value):
+class IcsHello(Value):
     """The first message each way: an ssid's identity. `boot` is its node's boot ID."""
 
     cluster: str
@@ -30,7 +30,7 @@ class Hello(Value):
         return {"is": "hello", "version": VERSION, **dataclasses.asdict(self)}
 
 
-def parse_hello(message: Message) -> Hello:
+def parse_hello(message: Message) -> IcsHello:
     """Return the hello in `message`, or raise ProtocolError."""
     if message.get("is") == "refused":
         raise ProtocolError(f"the peer refuses us: {wire.get_text(message, 'why'):.200}")
@@ -42,13 +42,13 @@ def parse_hello(message: Message) -> Hello:
     for key, text in texts.items():
         if not 0 < len(text) <= MAX_NAME:
             raise ProtocolError(f"field {key!r} has {len(text)} characters")
-    return Hello(node=wire.get_int(message, "node", 1, MAX_NODE), **texts)
+    return IcsHello(node=wire.get_int(message, "node", 1, MAX_NODE), **texts)
 
 
 class Known:
     """The nodes that may talk, and the callbacks for nodes that no longer may."""
 
-    def __init__(self, own: Hello) -> None:
+    def __init__(self, own: IcsHello) -> None:
         self.own = own
         self.changes = Changes()
         self.on_loss: list[Callable[[int], None]] = []
@@ -74,7 +74,7 @@ class Known:
         if node != self.own.node and node not in self._boots:
             raise NodeLost(f"node{node} is not up", hint="`cluster` shows which nodes are up")
 
-    def check(self, hello: Hello) -> None:
+    def check(self, hello: IcsHello) -> None:
         """Raise ProtocolError unless the sender of `hello` may talk."""
         if hello.cluster != self.own.cluster:
             raise ProtocolError(
@@ -85,7 +85,7 @@ class Known:
         if hello.boot != self._boots[hello.node]:
             raise ProtocolError(f"this life of node{hello.node} is not in the view")
 
-    def admits(self, hello: Hello) -> bool:
+    def admits(self, hello: IcsHello) -> bool:
         """Return whether the sender of `hello` may talk."""
         try:
             self.check(hello)

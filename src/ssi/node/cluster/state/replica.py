@@ -38,7 +38,7 @@ class GroupMessage(Tagged):
     """The base of the messages between replicas."""
 
 
-class Do(GroupMessage, kind="do"):
+class Proposal(GroupMessage, kind="do"):
     """An operation; `number` counts the operations of one run of the sender."""
 
     run: Natural
@@ -59,7 +59,7 @@ class Receipt(GroupMessage, kind="receipt"):
     index: Natural
 
 
-class Poll(GroupMessage, kind="poll"):
+class ReceiptPoll(GroupMessage, kind="poll"):
     """The sender wants receipts from `nodes`; if `urgent`, as messages of the group."""
 
     nodes: frozenset[NodeNumber]
@@ -74,7 +74,7 @@ class Ask(GroupMessage, kind="ask"):
     urgent: bool
 
 
-class Answer(GroupMessage, kind="state"):
+class StateAnswer(GroupMessage, kind="state"):
     """Each member's progress, and a snapshot that only the askers load."""
 
     to: Mapping[NodeNumber, Positive]
@@ -112,14 +112,14 @@ def condense(messages: Iterable[GroupMessage]) -> list[GroupMessage]:
     kept: dict[object, GroupMessage] = {}
     askers: dict[int, int] = {}
     for place, message in enumerate(messages):
-        key: object = type(message) if isinstance(message, Seen | Ask | Answer) else place
+        key: object = type(message) if isinstance(message, Seen | Ask | StateAnswer) else place
         if isinstance(message, Receipt):
             key = Receipt, message.to
         kept.pop(key, None)
         kept[key] = message
-        if isinstance(message, Answer):
+        if isinstance(message, StateAnswer):
             askers.update(message.to)
-            kept[key] = Answer(askers, message.seen, message.known)
+            kept[key] = StateAnswer(askers, message.seen, message.known)
     return list(kept.values())
 
 
@@ -133,7 +133,7 @@ class Snapshot(Record):
     index: Natural
     marks: Mapping[NodeNumber, tuple[Natural, Natural]]
 
-    def apply(self, sender: int, message: Do) -> Snapshot:
+    def apply(self, sender: int, message: Proposal) -> Snapshot:
         """Return the snapshot after an operation; a repeated operation changes nothing."""
         mark = message.run, message.number
         if mark <= self.marks.get(sender, (-1, 0)):
@@ -172,7 +172,7 @@ class Replica:
         self._voter = self._founder = False
         self._ring: frozenset[int] = frozenset()
         self._members: frozenset[int] = frozenset()
-        self._since: list[tuple[int, Do]] = []
+        self._since: list[tuple[int, Proposal]] = []
         """Operations that have come while the state is not known."""
         self._serial = 0
         """The number of this member's request; after a change of the group the member asks
@@ -222,16 +222,16 @@ class Replica:
     def deliver(self, sender: int, message: GroupMessage) -> list[GroupMessage]:  # noqa: PLR0911
         """Handle the next message in the group's order; return the messages to send."""
         match message:
-            case Do():
+            case Proposal():
                 return self._on_operation(sender, message)
             case Seen():
                 self.seen[sender] = max(message.index, self.seen.get(sender, 0))
-            case Poll() if self.known and self._me in message.nodes:
+            case ReceiptPoll() if self.known and self._me in message.nodes:
                 index = self.known.index
                 return [Seen(index) if message.urgent else Receipt(sender, index)]
             case Ask():
                 return self._on_ask(sender, message)
-            case Answer():
+            case StateAnswer():
                 return self._on_answer(message)
             case Ignorant() if (message.to, message.serial) == (self._me, self._serial):
                 self._ignorant[sender] = message
@@ -273,11 +273,11 @@ class Replica:
         index = self._saved.index if self._saved else -1
         return [Ignorant(joiner, ask.serial, self._voter, index)] if ask.voter else []
 
-    def _answer(self, joiner: int, serial: int) -> Answer:
+    def _answer(self, joiner: int, serial: int) -> StateAnswer:
         assert self.known
-        return Answer({joiner: serial}, dict(self.seen), vars(self.known))
+        return StateAnswer({joiner: serial}, dict(self.seen), vars(self.known))
 
-    def _on_answer(self, answer: Answer) -> list[GroupMessage]:
+    def _on_answer(self, answer: StateAnswer) -> list[GroupMessage]:
         self._answered.update(answer.to)
         if self.known or answer.to.get(self._me) != self._serial:
             return []
@@ -323,7 +323,7 @@ class Replica:
 
     # -- operations ------------------------------------------------------------------------------
 
-    def _on_operation(self, sender: int, message: Do) -> list[GroupMessage]:
+    def _on_operation(self, sender: int, message: Proposal) -> list[GroupMessage]:
         if self.known is None:
             self._since.append((sender, message))
             return []

@@ -83,7 +83,7 @@ class Transition(Record):
         return (self.was is NodeState.UP) != (self.now is NodeState.UP)
 
 
-class Event(Record):
+class NodeEvent(Record):
     """A nodeup or nodedown whose script has not been run to its end yet."""
 
     number: Natural
@@ -101,7 +101,7 @@ class View(Record):
     life: str = ""
     """Names this life of the cluster: the boot ID of the first node."""
     transitions: tuple[Transition, ...] = ()
-    events: tuple[Event, ...] = ()
+    events: tuple[NodeEvent, ...] = ()
 
     @property
     def members(self) -> tuple[int, ...]:
@@ -219,10 +219,10 @@ def _choose_init(view: View) -> int | None:
     return lowest
 
 
-def _list_events(moved: Transition) -> list[Event]:
+def _list_events(moved: Transition) -> list[NodeEvent]:
     if moved.now is NodeState.UP and moved.was is NodeState.COMINGUP:
-        return [Event(moved.number, "nodeup", moved.node)]
+        return [NodeEvent(moved.number, "nodeup", moved.node)]
     # A node that was never up causes no nodedown.
     if moved.now is NodeState.KCLEANUP and moved.was is not NodeState.COMINGUP:
-        return [Event(moved.number, "nodedown", moved.node)]
+        return [NodeEvent(moved.number, "nodedown", moved.node)]
     return []

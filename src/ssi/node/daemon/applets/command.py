@@ -58,7 +58,7 @@ class _Help(Exception):
     """The caller asked for help; the argument is the help text."""
 
 
-class Parser(argparse.ArgumentParser):
+class AppletParser(argparse.ArgumentParser):
     """Parses an applet's arguments; raises UsageError for wrong ones."""
 
     def __init__(self, name: str, description: str) -> None:
@@ -84,7 +84,7 @@ Handler = Callable[[Invocation], Awaitable[int]]
 """Runs an applet; returns the exit status."""
 
 HANDLERS: dict[str, Handler] = {}
-PARSERS: dict[str, Callable[[], Parser]] = {}
+PARSERS: dict[str, Callable[[], AppletParser]] = {}
 """The applets that users type; the manual pages are made from these parsers, too."""
 
 
@@ -101,15 +101,15 @@ def applet(name: str) -> Callable[[Handler], Handler]:
 def command(
     name: str,
     description: str,
-    add_arguments: Callable[[Parser], None] = lambda _: None,
+    add_arguments: Callable[[AppletParser], None] = lambda _: None,
     *,
     json: bool = False,
 ) -> Callable[[Handler], Handler]:
     """Declare an applet that gets parsed options. With `json` it has the option --json."""
 
     @functools.cache  # a node takes longer to build a parser than for all the rest of an answer
-    def make_parser() -> Parser:
-        parser = Parser(name, description)
+    def make_parser() -> AppletParser:
+        parser = AppletParser(name, description)
         if json:
             parser.add_argument("--json", action="store_true", help="print JSON")
         add_arguments(parser)
@@ -138,7 +138,7 @@ def serve_applets(
         server.serve(name, run)
 
 
-def add_node(parser: Parser) -> None:
+def add_node(parser: AppletParser) -> None:
     """Give `parser` the argument NODE."""
     parser.add_argument("node", metavar="NODE", help="number of the node")
 

@@ -22,7 +22,7 @@ FAILED = 255
 """The status of a node where the command did not come to its end."""
 
 
-class Outcome(Value):
+class NodeOutcome(Value):
     """How the command ended on a node; `trouble` says why the command did not finish."""
 
     status: int
@@ -63,7 +63,7 @@ class Live:
         lines = self._lines.setdefault((node, name), LineSplitter())
         await self._write(node, name, lines.feed(data))
 
-    async def end(self, outcomes: Mapping[int, Outcome]) -> None:
+    async def end(self, outcomes: Mapping[int, NodeOutcome]) -> None:
         """Write the remaining lines, and the outcomes."""
         for (node, name), lines in sorted(self._lines.items()):
             await self._write(node, name, lines.end())
@@ -98,7 +98,7 @@ class Folded:
             await self._output.error(note)
             await self._live.take(node, name, bytes(buffer))
 
-    async def end(self, outcomes: Mapping[int, Outcome]) -> None:
+    async def end(self, outcomes: Mapping[int, NodeOutcome]) -> None:
         """Write the buffered output."""
         for nodes, text in fold(self._buffers):
             await self._output.write(f"{nodes}:\n".encode() + text)
@@ -123,7 +123,7 @@ class Json:
         buffer += data[:space]
         self._size += min(len(data), space)
 
-    async def end(self, outcomes: Mapping[int, Outcome]) -> None:
+    async def end(self, outcomes: Mapping[int, NodeOutcome]) -> None:
         """Write the list."""
         rows = [
             {
@@ -162,7 +162,7 @@ def name_nodes(nodes: list[int]) -> str:
     return f"node{fold_nodes(nodes)}"
 
 
-def render_outcomes(outcomes: Mapping[int, Outcome]) -> str:
+def render_outcomes(outcomes: Mapping[int, NodeOutcome]) -> str:
     """Return lines about the nodes where the command failed."""
     nodes: dict[int, list[int]] = {}
     lines = []

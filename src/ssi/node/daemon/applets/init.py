@@ -16,8 +16,8 @@ from ssi.node.cluster.state.services import SetLevel
 from ssi.node.cluster.state.view import NodeState, View
 from ssi.node.daemon.applets.command import (
     COMMIT_S,
+    AppletParser,
     Invocation,
-    Parser,
     add_node,
     check_root,
     command,
@@ -57,7 +57,7 @@ def _has_left(view: View, node: int) -> bool:
     return not ends or ends[-1].cause == LEFT
 
 
-def _add_shutdown_arguments(parser: Parser) -> None:
+def _add_shutdown_arguments(parser: AppletParser) -> None:
     how = parser.add_mutually_exclusive_group()
     for flags, value, text in (
         (("-P", "-h", "--poweroff"), "poweroff", "switch all nodes off (the default)"),
@@ -92,7 +92,7 @@ async def _shutdown(call: Invocation) -> int:
     return 0
 
 
-def _add_now_arguments(parser: Parser) -> None:
+def _add_now_arguments(parser: AppletParser) -> None:
     for flags, how in (
         (("-p", "--poweroff"), "poweroff"),
         (("--halt",), "halt"),
@@ -148,7 +148,7 @@ async def _shut_node_down(call: Invocation) -> int:
     return 0
 
 
-def _add_telinit_arguments(parser: Parser) -> None:
+def _add_telinit_arguments(parser: AppletParser) -> None:
     parser.add_argument(
         "level",
         metavar="LEVEL",

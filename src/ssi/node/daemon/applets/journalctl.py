@@ -13,7 +13,7 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import make_printable
-from ssi.node.daemon.applets.command import Invocation, Parser, applet
+from ssi.node.daemon.applets.command import AppletParser, Invocation, applet
 from ssi.node.services.units import journal
 from ssi.node.services.units.catalog import Catalog, complete_name
 from ssi.node.services.units.journal import JournalLine
@@ -81,8 +81,8 @@ def _parse_time(text: str, zone: dt.tzinfo) -> dt.datetime:
         raise UsageError(f"{text!r} is no time") from None
 
 
-def _make_parser() -> Parser:
-    parser = Parser("journalctl", "")
+def _make_parser() -> AppletParser:
+    parser = AppletParser("journalctl", "")
     for names in (
         "-f --follow",
         "-r --reverse",

@@ -8,7 +8,7 @@ import dataclasses
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
 from ssi.node.base.caller import read_caller
-from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command, parse_pid
+from ssi.node.daemon.applets.command import AppletParser, Invocation, check_root, command, parse_pid
 from ssi.node.services.leveller.setting import (
     ALL,
     EVERYTHING,
@@ -20,7 +20,7 @@ from ssi.node.services.leveller.setting import (
 )
 
 
-def _add_level_arguments(parser: Parser) -> None:
+def _add_level_arguments(parser: AppletParser) -> None:
     parser.usage = (
         "loadlevel [--json] [-a on|off] [-n NODE on|off] [-e on|off]\n"
         "       loadlevel [--json] why PID"
@@ -91,7 +91,7 @@ async def _explain(call: Invocation) -> int:
     return await call.emit(shown, f"{pid} {how}: {why}\n")
 
 
-def _add_loads_arguments(parser: Parser) -> None:
+def _add_loads_arguments(parser: AppletParser) -> None:
     parser.add_argument("-n", dest="node", metavar="NODE", help="only the load of NODE")
 
 

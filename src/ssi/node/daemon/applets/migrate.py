@@ -9,15 +9,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import parse_node
 from ssi.node.base.caller import read_caller
-from ssi.node.daemon.applets.command import Invocation, Parser, applet, command, parse_pid
+from ssi.node.daemon.applets.command import AppletParser, Invocation, applet, command, parse_pid
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.move.members import Kind
+from ssi.node.migration.move.members import SetKind
 from ssi.node.userland.local import Output
 
-_KINDS = {"group": Kind.GROUP, "session": Kind.SESSION}
+_KINDS = {"group": SetKind.GROUP, "session": SetKind.SESSION}
 
 
-def _add_arguments(parser: Parser) -> None:
+def _add_arguments(parser: AppletParser) -> None:
     parser.usage = (
         "migrate [-w] [-g | -s] NODE PID...\n"
         "       migrate --check | --pin | --unpin [-g | -s] PID..."
@@ -40,7 +40,7 @@ def _add_arguments(parser: Parser) -> None:
         "--group",
         dest="kind",
         action="store_const",
-        const=Kind.GROUP,
+        const=SetKind.GROUP,
         help="PID is a process group's number: all its processes",
     )
     whom.add_argument(
@@ -48,7 +48,7 @@ def _add_arguments(parser: Parser) -> None:
         "--session",
         dest="kind",
         action="store_const",
-        const=Kind.SESSION,
+        const=SetKind.SESSION,
         help="PID is a session's number: all its processes",
     )
     parser.add_argument("node", metavar="NODE", help="the node's number")

@@ -14,8 +14,8 @@ from ssi.common.errors import NodeLost, SsiError, UsageError
 from ssi.common.nodes import parse_nodes
 from ssi.node.base.processes import read_status
 from ssi.node.cluster.ics.ics import Ics, Stream
-from ssi.node.daemon.applets.command import Invocation, Parser, command
-from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, Outcome, Reader
+from ssi.node.daemon.applets.command import AppletParser, Invocation, command
+from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, NodeOutcome, Reader
 from ssi.node.process.confinement import find_for_start
 from ssi.node.userland.local import LocalRequest
 from ssi.node.userland.runner import (
@@ -44,7 +44,7 @@ class _Run:
 
     def __init__(self, node: int, reader: Reader) -> None:
         self.node = node
-        self.outcome = Outcome(FAILED, f"node{node}: the command did not run")
+        self.outcome = NodeOutcome(FAILED, f"node{node}: the command did not run")
         self._reader = reader
         self._credit = Credit(STDIN_WINDOW)
         self._stream: Stream[int] | None = None
@@ -63,11 +63,11 @@ class _Run:
                 while (given := await stream.receive(FromCommand)) is not None:
                     await self._take(given)
                 status = await stream.answer()
-            self.outcome = Outcome(status)
+            self.outcome = NodeOutcome(status)
         except NodeLost as error:
-            self.outcome = Outcome(FAILED, str(error))
+            self.outcome = NodeOutcome(FAILED, str(error))
         except SsiError as error:
-            self.outcome = Outcome(FAILED, f"node{self.node}: {error}")
+            self.outcome = NodeOutcome(FAILED, f"node{self.node}: {error}")
         finally:
             self._opened.set()
             self.begun.set()
@@ -117,7 +117,7 @@ def make_command(words: Sequence[str]) -> list[str]:
     return list(words)
 
 
-def _add_arguments(parser: Parser) -> None:
+def _add_arguments(parser: AppletParser) -> None:
     parser.add_argument("-n", dest="nodes", metavar="NODES", help="only these nodes, as 1-3,7")
     shown = parser.add_mutually_exclusive_group()
     shown.add_argument("--live", action="store_true", help="show each line as it comes")

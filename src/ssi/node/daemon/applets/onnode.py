@@ -18,13 +18,20 @@ from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import NICE, START, read_status
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
-from ssi.node.daemon.applets.command import Invocation, Parser, applet, command
+from ssi.node.daemon.applets.command import AppletParser, Invocation, applet, command
 from ssi.node.process.descriptors import MOST, Calm, Descriptor, describe
 from ssi.node.process.jobcontrol import list_children
-from ssi.node.process.lifecycle.ghost import Ghost, Phase, on_end, on_forget
+from ssi.node.process.lifecycle.ghost import Ghost, GhostPhase, on_end, on_forget
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.messages import StartBody, StartFailure
-from ssi.node.process.orders import Hello, Order, Report, pack_order, parse_hello, parse_report
+from ssi.node.process.orders import (
+    GhostHello,
+    GhostOrder,
+    GhostReport,
+    pack_order,
+    parse_hello,
+    parse_report,
+)
 from ssi.node.process.pins import pin_process
 from ssi.node.process.wiring import ProcessTable
 from ssi.node.services.leveller.service import Leveller
@@ -94,7 +101,7 @@ class Onnode:
         self, request: LocalRequest, output: Output, options: argparse.Namespace, command: list[str]
     ) -> int:
         kind, _, _, data = parse_report(await request.inbox.receive_report())
-        if kind != Report.HELLO:
+        if kind != GhostReport.HELLO:
             raise ProtocolError(f"a report of kind {kind} before the first")
         hello = parse_hello(data)
         # A ghost that an earlier ssid knew comes back with the same request.
@@ -115,7 +122,9 @@ class Onnode:
             raise NotStarted("the current directory is gone", hint="go to another, as with `cd`")
         fields = self._kernel.read_stat(request.pid)
         ghost = known or self._ghosts.add(
-            Ghost(self._kernel.make_id(), request.pid, node, int(fields[START]), Phase.STARTING)
+            Ghost(
+                self._kernel.make_id(), request.pid, node, int(fields[START]), GhostPhase.STARTING
+            )
         )
         try:
             async with encoding(request, command) as pieces:
@@ -161,7 +170,7 @@ class Onnode:
         request: LocalRequest,
         pieces: tuple[bytes, list[Piece]],
         fields: Sequence[str],
-        hello: Hello,
+        hello: GhostHello,
         *,
         pinned: bool,
         may_run: bool,
@@ -246,7 +255,7 @@ def _begin_here(request: LocalRequest, output: Output, command: list[str], *, pi
     """Make the caller execute its command, which is the last words of its own argv."""
     if pin:
         pin_process(request.pid)
-    output.order(pack_order(Order.HERE, value=len(request.argv) - len(command)))
+    output.order(pack_order(GhostOrder.HERE, value=len(request.argv) - len(command)))
     return 0
 
 
@@ -268,7 +277,7 @@ def _parse_number(text: str) -> int:
         raise argparse.ArgumentTypeError(f"{text!r} is not a node number") from None
 
 
-def _add_arguments(parser: Parser) -> None:
+def _add_arguments(parser: AppletParser) -> None:
     has_node = parser.prog == "onnode"
     parser.usage = f"{parser.prog} [-h] [-p] {'NODE ' if has_node else ''}CMD [ARG...]"
     parser.add_argument("-p", dest="pin", action="store_true", help="pin CMD to that node")

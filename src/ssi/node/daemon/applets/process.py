@@ -8,7 +8,7 @@ import re
 
 from ssi.common import wire
 from ssi.common.errors import SsiError, UsageError
-from ssi.node.daemon.applets.command import Invocation, Parser, applet, command
+from ssi.node.daemon.applets.command import AppletParser, Invocation, applet, command
 from ssi.node.process.rows import list_rows
 
 
@@ -30,7 +30,7 @@ async def _list_here(call: Invocation) -> int:
     return 0
 
 
-def _add_arguments(parser: Parser) -> None:
+def _add_arguments(parser: AppletParser) -> None:
     parser.add_argument("pid", metavar="PID", help="any process of the cluster")
 
 

@@ -17,8 +17,8 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.view import LEGAL, NodeState, View
 from ssi.node.daemon.applets.command import (
     COMMIT_S,
+    AppletParser,
     Invocation,
-    Parser,
     add_node,
     check_root,
     command,
@@ -78,7 +78,7 @@ async def change_state(cluster: Cluster, uid: int, node: str, state: str, cause:
     await cluster.commit_state(number, now, cause, timeout_s=COMMIT_S)
 
 
-def _add_cluster_arguments(parser: Parser) -> None:
+def _add_cluster_arguments(parser: AppletParser) -> None:
     parser.epilog = "`cluster top` shows nodes, processes and events as they change."
     more = parser.add_mutually_exclusive_group()
     more.add_argument(
@@ -190,7 +190,7 @@ async def _show_state(call: Invocation) -> int:
     return await _emit(call, {"node": node, "state": state}, f"{state}\n")
 
 
-def _add_set_arguments(parser: Parser) -> None:
+def _add_set_arguments(parser: AppletParser) -> None:
     add_node(parser)
     parser.add_argument("state", metavar="STATE", help=f"one of {STATES}")
 

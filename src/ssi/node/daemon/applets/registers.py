@@ -21,10 +21,10 @@ from ssi.node.cluster.state.registers import (
     check_name,
     parse_number,
 )
-from ssi.node.daemon.applets.command import COMMIT_S, Invocation, Parser, command
+from ssi.node.daemon.applets.command import COMMIT_S, AppletParser, Invocation, command
 
 
-def _add_arguments(parser: Parser) -> None:
+def _add_arguments(parser: AppletParser) -> None:
     parser.add_argument("--json", action="store_true", help="with list: print JSON")
     parser.add_argument("args", metavar="VERB", nargs="*", help="the action (default: list)")
 

@@ -15,7 +15,7 @@ import struct
 
 from ssi.common.errors import ProtocolError, SsiError, UsageError
 from ssi.node.base.caller import Caller
-from ssi.node.daemon.applets.command import Invocation, Parser, command, parse_pid
+from ssi.node.daemon.applets.command import AppletParser, Invocation, command, parse_pid
 from ssi.node.daemon.applets.migrate import write_obstacles
 from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.saved import Source
@@ -26,7 +26,7 @@ PIECE = 2**20
 _RESULT = struct.Struct("<I")
 
 
-def _add_checkpoint_arguments(parser: Parser) -> None:
+def _add_checkpoint_arguments(parser: AppletParser) -> None:
     parser.usage = "checkpoint [-k] PID FILE\n       checkpoint --check PID"
     parser.add_argument("-k", "--kill", action="store_true", help="kill the process once saved")
     parser.add_argument("--check", action="store_true", help="only list the obstacles to saving")
@@ -56,7 +56,7 @@ async def _checkpoint(call: Invocation) -> int:
     return 0
 
 
-def _add_restart_arguments(parser: Parser) -> None:
+def _add_restart_arguments(parser: AppletParser) -> None:
     parser.add_argument("file", metavar="FILE", help="a file that `checkpoint` has written")
 
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from ssi.common.nodes import fold_nodes
-from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
+from ssi.node.daemon.applets.command import AppletParser, Invocation, check_root, command
 from ssi.node.services.units.catalog import Catalog, complete_name
 from ssi.node.services.units.demand import list_unit_nodes
 from ssi.node.services.units.execution import name_user
@@ -12,7 +12,7 @@ from ssi.node.services.units.orders import propose_enabled
 from ssi.node.userland.inside import in_userland
 
 
-def _add_arguments(parser: Parser) -> None:
+def _add_arguments(parser: AppletParser) -> None:
     parser.add_argument("name", metavar="NAME", nargs="?", help="a script's name in /etc/init.d")
     parser.add_argument("--account", action="store_true", help="print the account of DynamicUser=")
 

@@ -12,7 +12,7 @@ from ssi.node.cluster.state.keepalive import Limit
 from ssi.node.cluster.state.services import Clear
 from ssi.node.cluster.state.slots import MAX_SLOTS, Instance, Mode
 from ssi.node.cluster.state.view import View
-from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
+from ssi.node.daemon.applets.command import AppletParser, Invocation, check_root, command
 from ssi.node.daemon.applets.query import render_table
 from ssi.node.services.keepalive.config import KEYS, parse_count
 from ssi.node.services.keepalive.listing import HEADS, dump_slot, list_rows
@@ -22,7 +22,7 @@ from ssi.node.services.keepalive.registry import Registry
 ACTIONS = ("r", "R", "x", "d", "p", "g", "s", "q", "Q", "X", "z", "L")
 
 
-def _add_keepalive_arguments(parser: Parser) -> None:
+def _add_keepalive_arguments(parser: AppletParser) -> None:
     parser.add_argument(
         "action",
         metavar="ACTION",
@@ -52,7 +52,7 @@ async def _keepalive(call: Invocation) -> int:
     return 0
 
 
-def _add_spawndaemon_arguments(parser: Parser) -> None:
+def _add_spawndaemon_arguments(parser: AppletParser) -> None:
     parser.usage = """\
 spawndaemon [-i NODES] [-n TIMES] [-F NODE [-B NODE]...] [-Z POLICY] [-U] [-o] [-a]
                    [-c down=STATUS] [-c reject=STATUS] -r FILE

@@ -16,7 +16,7 @@ from ssi.common.textfile import make_printable, read_text
 from ssi.node.cluster.rpc import FOREVER_S
 from ssi.node.cluster.state.runs import Active, Kind, Verb
 from ssi.node.cluster.state.units import is_unit_name
-from ssi.node.daemon.applets.command import Invocation, Parser, applet
+from ssi.node.daemon.applets.command import AppletParser, Invocation, applet
 from ssi.node.daemon.applets.journalctl import may_read_logs, read_journal, render_line
 from ssi.node.services.units import demand, orders
 from ssi.node.services.units.catalog import Catalog, complete_name, is_reached
@@ -54,7 +54,7 @@ _SWITCHES = (
 
 
 def _parse(argv: Sequence[str]) -> argparse.Namespace:
-    parser = Parser("systemctl", "")
+    parser = AppletParser("systemctl", "")
     for names in _SWITCHES:
         parser.add_argument(*names.split(), action="store_true")
     for names in "-p --property", "-P", "-t --type", "--state":

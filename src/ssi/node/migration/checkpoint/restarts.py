@@ -34,10 +34,10 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.losses import is_terminal
-from ssi.node.migration.checkpoint.saved import Saved, Source
+from ssi.node.migration.checkpoint.saved import SavedProcess, Source
 from ssi.node.migration.checkpoint.saves import has_rights
 from ssi.node.migration.criu import criu, rewrite
-from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict, make_criu
+from ssi.node.migration.criu.barrier import Barrier, PluginAnswer, Question, Verdict, make_criu
 from ssi.node.migration.criu.cpu import read_cpu
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.images import edit
@@ -46,7 +46,7 @@ from ssi.node.migration.criu.watched import Watched, wait_first
 from ssi.node.migration.files import belongings
 from ssi.node.migration.files.belongings import Belongings
 from ssi.node.migration.memory import capacity
-from ssi.node.migration.move.arrival import Stage
+from ssi.node.migration.move.arrival import ArrivalStage
 from ssi.node.migration.move.stages import Progress
 from ssi.node.process.device import duplicated
 from ssi.node.process.foreign import Foreign
@@ -74,32 +74,36 @@ Start = Callable[[int, str], Awaitable[int]]
 class _Restart(Progress):
     """One process that is to go on here."""
 
-    saved: Saved
+    saved: SavedProcess
     caller: Caller
     """The `restart` command, which is to be the parent of the process."""
     directory: Path
     body: Cell[Body] | None = None
     """Set for a process whose PID belongs to another node."""
-    stage: enum.IntEnum = dataclasses.field(default=Stage.COMES, kw_only=True)
+    stage: enum.IntEnum = dataclasses.field(default=ArrivalStage.COMES, kw_only=True)
 
     @property
     def pid(self) -> int:
         return self.saved.pid
 
-    async def on_question(self, question: Question, number: int, asker: int) -> Answer:
+    async def on_question(self, question: Question, number: int, asker: int) -> PluginAnswer:
         """Answer homecoming, and CRIU's plugin."""
         terminals = dict(self.saved.terminals)
         if question == Question.FILE and number in terminals:
-            return Answer(Verdict.CONTINUE, await asyncio.to_thread(self._open, terminals[number]))
+            return PluginAnswer(
+                Verdict.CONTINUE, await asyncio.to_thread(self._open, terminals[number])
+            )
         if question == Question.HOME and asker == self.pid and parent_of(asker) == self.caller.pid:
             return make_criu(criu.restore(self.directory.name, self.pid), self.directory)
         if question == Question.CRIU:
-            return Answer(Verdict.CONTINUE)
+            return PluginAnswer(Verdict.CONTINUE)
         if question == Question.READY:
-            self.reach(Stage.READY)
-            await self.wait(Stage.CONTINUES)
-            return Answer(Verdict.CONTINUE if self.stage == Stage.CONTINUES else Verdict.KILL)
-        return Answer(Verdict.REFUSED)
+            self.reach(ArrivalStage.READY)
+            await self.wait(ArrivalStage.CONTINUES)
+            return PluginAnswer(
+                Verdict.CONTINUE if self.stage == ArrivalStage.CONTINUES else Verdict.KILL
+            )
+        return PluginAnswer(Verdict.REFUSED)
 
     def _open(self, fd: int) -> int:
         """Return a descriptor of `restart` to replace a descriptor that was a terminal."""
@@ -175,7 +179,7 @@ class Restarts:
         # Make the process known to the rest of ssid, and answer the plugin.
         if origin_of(restart.pid) != self._locator.node:
             bodies = self._locator.bodies
-            new = bodies.make(secrets.token_hex(8), 0, life.Phase.ARRIVING)
+            new = bodies.make(secrets.token_hex(8), 0, life.BodyPhase.ARRIVING)
             restart.body = bodies.add(life.on_start(new, restart.pid))
         self._locator.begin_arrival(restart, [restart.pid])
         self._barrier.moves[restart.directory.name] = restart.on_question
@@ -187,12 +191,12 @@ class Restarts:
                 await self._check_held(restart)
             await self._begin(restart)
         except BaseException:
-            restart.reach(Stage.ENDS)
+            restart.reach(ArrivalStage.ENDS)
             if restart.body:
                 self._locator.bodies.apply(restart.body, life.on_drop)
             raise
         else:
-            restart.reach(Stage.CONTINUES)
+            restart.reach(ArrivalStage.CONTINUES)
         finally:
             del self._barrier.moves[restart.directory.name]
             self._locator.end_transit(restart)
@@ -213,8 +217,10 @@ class Restarts:
             other = f"no process {restart.pid} can be made: {os.strerror(failure)}"
             raise CannotMove(reasons.get(failure, other), number=failure)
         with contextlib.closing(Watched(restart.pid)) as child:
-            await wait_at_most(READY_S, wait_first([child.ended.wait(), restart.wait(Stage.READY)]))
-            if restart.stage < Stage.READY:
+            await wait_at_most(
+                READY_S, wait_first([child.ended.wait(), restart.wait(ArrivalStage.READY)])
+            )
+            if restart.stage < ArrivalStage.READY:
                 child.kill()
                 raise CannotMove(criu.read_errors(restart.directory))
 
@@ -247,7 +253,7 @@ class Restarts:
         self._locator.bodies.apply(body, life.on_orphan)
 
 
-def check_rights(saved: Saved, caller: Caller) -> None:
+def check_rights(saved: SavedProcess, caller: Caller) -> None:
     """Raise CannotMove if `caller` may not have the user and groups of the saved process."""
     if not caller.uids[1]:
         return
@@ -290,7 +296,7 @@ def _as_limit(value: int) -> float:
     return math.inf if value == resource.RLIM_INFINITY else value
 
 
-def check_machine(saved: Saved) -> None:
+def check_machine(saved: SavedProcess) -> None:
     """Raise CannotMove if the saved process may use features that this CPU lacks."""
     if missing := set(saved.processor) - set(read_cpu()):
         words = " ".join(sorted(missing)[:5])

@@ -24,7 +24,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid, Uid
-from ssi.node.migration.criu.clocks import Clocks
+from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.files.belongings import Belongings
 from ssi.node.userland.root import SYSROOT
 
@@ -43,7 +43,7 @@ class BadFile(SsiError):
     code = "bad-file"
 
 
-class Image(Record):
+class SavedImage(Record):
     name: str
     size: Natural
     digest: str
@@ -53,7 +53,7 @@ class Image(Record):
             raise ProtocolError(f"an image called {self.name!r:.60}")
 
 
-class Saved(Record):
+class SavedProcess(Record):
     """A file's description of its process."""
 
     pid: Pid
@@ -70,11 +70,11 @@ class Saved(Record):
     processor: Sequence[str]
     """The feature flags of that node's CPU."""
     pages: Natural
-    clocks: Clocks
+    clocks: ClockReadings
     terminals: Sequence[tuple[Natural, Natural]]
     """File entries of the images that were terminals, and the descriptor that each is."""
     belongings: Belongings
-    images: Sequence[Image] = ()
+    images: Sequence[SavedImage] = ()
 
 
 def read_key(path: Path = KEY) -> bytes:
@@ -107,17 +107,17 @@ def _sign(key: bytes, lines: bytes) -> bytes:
     return hmac.digest(key, lines, "sha256").hex().encode()
 
 
-def digest_images(directory: Path) -> list[Image]:
+def digest_images(directory: Path) -> list[SavedImage]:
     """Return name, size and digest of each image in a directory; raises OSError."""
     found = []
     for path in sorted(directory.glob("*.img")):
         with path.open("rb") as file:
             digest = hashlib.file_digest(file, "sha256").hexdigest()
-        found.append(Image(path.name, path.stat().st_size, digest))
+        found.append(SavedImage(path.name, path.stat().st_size, digest))
     return found
 
 
-def render_head(saved: Saved, key: bytes) -> bytes:
+def render_head(saved: SavedProcess, key: bytes) -> bytes:
     """Return the signed header of the file; raises BadFile if the header would be too long."""
     lines = MAGIC + wire.encode(saved)
     if len(lines) > MAX_HEADER:
@@ -154,7 +154,7 @@ class Source:
         return bytes(line)
 
 
-async def receive_head(source: Source, key: bytes) -> Saved:
+async def receive_head(source: Source, key: bytes) -> SavedProcess:
     """Return the header of a file that this cluster has signed; raises BadFile."""
     if await source.take_line(len(MAGIC)) != MAGIC:
         raise BadFile(
@@ -166,10 +166,10 @@ async def receive_head(source: Source, key: bytes) -> Saved:
         raise BadFile(
             "the file was not written by this cluster, or is not whole, or has been changed"
         )
-    return wire.load(Saved, wire.decode(line))
+    return wire.load(SavedProcess, wire.decode(line))
 
 
-async def receive_images(source: Source, saved: Saved, directory: Path) -> None:
+async def receive_images(source: Source, saved: SavedProcess, directory: Path) -> None:
     """Write the images of a file into a directory; raises BadFile, OSError."""
     for image in saved.images:
         digest, left = hashlib.sha256(), image.size

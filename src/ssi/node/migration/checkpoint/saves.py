@@ -29,9 +29,9 @@ from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Request, Stream
 from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.checkpoint.losses import find_losses, is_terminal
-from ssi.node.migration.checkpoint.saved import Saved
+from ssi.node.migration.checkpoint.saved import SavedProcess
 from ssi.node.migration.criu import rewrite
-from ssi.node.migration.criu.barrier import Answer, Verdict
+from ssi.node.migration.criu.barrier import PluginAnswer, Verdict
 from ssi.node.migration.criu.cpu import read_cpu
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import unlinked
@@ -107,7 +107,7 @@ class FileWritten(Record):
 class Taken:
     """A process whose description and images have arrived here, ready to be written."""
 
-    saved: Saved
+    saved: SavedProcess
     directory: Path
     stream: Stream[None]
 
@@ -181,7 +181,7 @@ class Saves:
                 raise CannotMove(f"node{node} does not send the process: {error}") from error
             about = wire.decode(read_bytes(directory / _ABOUT))
             (directory / _ABOUT).unlink()
-            yield Taken(wire.load(Saved, about), directory, stream)
+            yield Taken(wire.load(SavedProcess, about), directory, stream)
 
     async def _receive(self, stream: Stream[None], node: int, directory: Path) -> None:
         first = await stream.receive(Size)
@@ -232,7 +232,7 @@ class Saves:
                 async with asyncio.timeout(ANSWER_S):
                     end = await call.receive(FileWritten)
                 if end and end.kill:
-                    dump.decide(Answer(Verdict.KILL))
+                    dump.decide(PluginAnswer(Verdict.KILL))
         except OSError as error:
             raise CannotMove(f"node{call.node} is out of reach: {error}") from error
         finally:
@@ -244,7 +244,7 @@ class Saves:
         if found := await self._find(dump.pid, dump.criu.pid):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
 
-    def _describe(self, dump: Dump) -> Saved:
+    def _describe(self, dump: Dump) -> SavedProcess:
         """Return the description of a held process, and rewrite its images for a restart."""
         about = read_caller(dump.pid)
         belongings = Belongings.read(dump.pid)
@@ -255,7 +255,7 @@ class Saves:
         entries = rewrite.free_terminals(dump.directory, led)
         argv = read_bytes(f"/proc/{dump.pid}/cmdline").split(b"\0")[:-1]
         threads = sorted(map(int, os.listdir(f"/proc/{dump.pid}/task")))
-        return Saved(
+        return SavedProcess(
             dump.pid,
             threads,
             [word.decode(errors="replace") for word in argv],

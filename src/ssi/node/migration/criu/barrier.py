@@ -64,7 +64,7 @@ class Verdict(enum.IntEnum):
     STAND_IN = 6
 
 
-class Answer(Value):
+class PluginAnswer(Value):
     """The answer to one question."""
 
     verdict: Verdict
@@ -80,23 +80,23 @@ class Answer(Value):
         return _ANSWER.pack(self.verdict, len(words), len(self.variables)) + packed
 
 
-def make_criu(program: Program, directory: Path) -> Answer:
+def make_criu(program: Program, directory: Path) -> PluginAnswer:
     """Return the answer that turns a process into CRIU for these images (homecoming.c)."""
     images = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    return Answer(Verdict.CONTINUE, images, program.argv, program.environment)
+    return PluginAnswer(Verdict.CONTINUE, images, program.argv, program.environment)
 
 
-def make_ghost(node: int, kept: Collection[int], pending: Collection[int] = ()) -> Answer:
+def make_ghost(node: int, kept: Collection[int], pending: Collection[int] = ()) -> PluginAnswer:
     """Return the answer that turns a process into the ghost of a body on `node`.
 
     The ghost keeps the `kept` descriptors, and drops the `pending` signals, which the body has now.
     """
     lists = ";".join(",".join(map(str, numbers)) for numbers in (sorted(kept), pending))
     argv = [Path(PROGRAM).name, str(node), "its-command"]
-    return Answer(Verdict.GHOST, argv=argv, variables={"SSI_KEPT": lists})
+    return PluginAnswer(Verdict.GHOST, argv=argv, variables={"SSI_KEPT": lists})
 
 
-Asked = Callable[[Question, int, int], Awaitable[Answer]]
+Asked = Callable[[Question, int, int], Awaitable[PluginAnswer]]
 """Answers a question about one move, given the question's number and the caller's PID."""
 
 _UNKNOWN = {
@@ -140,12 +140,12 @@ class Barrier:
                     connection, _ = await accept(server)
                     attend(group, connection, self._attend(connection))
 
-    async def ask(self, question: Question, number: int, move: str, asker: int) -> Answer:
+    async def ask(self, question: Question, number: int, move: str, asker: int) -> PluginAnswer:
         """Return the answer to a question of process `asker`."""
         if asked := self.moves.get(move):
             return await asked(question, number, asker)
         logger.warning("%s of an unknown move %r", question.name, move)
-        return Answer(_UNKNOWN.get(question, Verdict.REFUSED))
+        return PluginAnswer(_UNKNOWN.get(question, Verdict.REFUSED))
 
     async def _attend(self, connection: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -160,7 +160,7 @@ class Barrier:
                 # The plugin asks again, or its move has ended.
                 logger.exception("a move's plugin")
 
-    async def _send(self, connection: socket.socket, answer: Answer) -> None:
+    async def _send(self, connection: socket.socket, answer: PluginAnswer) -> None:
         fds = [answer.fd] if answer.fd >= 0 else []
         try:
             socket.send_fds(connection, [answer.pack()], fds)

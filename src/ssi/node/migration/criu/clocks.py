@@ -15,7 +15,7 @@ from ssi.node.base.smallfiles import read_text
 SECOND = 10**9
 
 
-class Clocks(Record):
+class ClockReadings(Record):
     """The readings of a process's clocks at one moment, in nanoseconds."""
 
     monotonic: Natural
@@ -23,14 +23,14 @@ class Clocks(Record):
     real: Natural
     """The real time of the cluster."""
 
-    def now(self) -> Clocks:
+    def now(self) -> ClockReadings:
         """Return the readings, advanced to the present."""
         real = time.time_ns()
         passed = max(0, real - self.real)
-        return Clocks(self.monotonic + passed, self.boot + passed, real)
+        return ClockReadings(self.monotonic + passed, self.boot + passed, real)
 
 
-def read_clocks(pid: int) -> Clocks:
+def read_clocks(pid: int) -> ClockReadings:
     """Return the clocks of a process; raises OSError."""
     ahead = {"monotonic": 0, "boottime": 0}
     for line in read_text(f"/proc/{pid}/timens_offsets").splitlines():
@@ -38,4 +38,4 @@ def read_clocks(pid: int) -> Clocks:
         ahead[name] = int(seconds) * SECOND + int(nanoseconds)
     monotonic = time.clock_gettime_ns(time.CLOCK_MONOTONIC) + ahead["monotonic"]
     boot = time.clock_gettime_ns(time.CLOCK_BOOTTIME) + ahead["boottime"]
-    return Clocks(monotonic, boot, time.time_ns())
+    return ClockReadings(monotonic, boot, time.time_ns())

@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
-from ssi.node.migration.criu.images import Fields, Image, edit
+from ssi.node.migration.criu.images import CriuImage, Fields, edit
 
 _EXPIRY = struct.Struct("=ii128s")
 _SENDER = struct.Struct("=i4xi4xi")
@@ -47,7 +47,7 @@ def add_expiries(pid: int, directory: Path) -> None:
     path = directory / "expiries"
     if not path.exists():
         return
-    (first,) = Image(directory / f"core-{pid}.img").entries
+    (first,) = CriuImage(directory / f"core-{pid}.img").entries
     timers = Fields(Fields(first.text(_TASK)).text(_TIMERS))
     for thread, is_shared, info in _EXPIRY.iter_unpack(path.read_bytes()):
         if not _is_armed(timers, info):

@@ -147,7 +147,7 @@ def _dump(field: int, kind: int, value: Value) -> bytes:
     return key + (_varint(len(value)) if kind == BYTES else b"") + value
 
 
-class Image:
+class CriuImage:
     """A file of such messages."""
 
     def __init__(self, path: Path) -> None:
@@ -171,7 +171,7 @@ class Image:
 def read(directory: Path, names: str) -> Iterator[Fields]:
     """Yield each entry of the images of these names; raises OSError, ProtocolError."""
     for path in directory.glob(names):
-        yield from Image(path).entries
+        yield from CriuImage(path).entries
 
 
 def edit(directory: Path, names: str) -> Iterator[Fields]:
@@ -180,6 +180,6 @@ def edit(directory: Path, names: str) -> Iterator[Fields]:
     Raises OSError, ProtocolError.
     """
     for path in directory.glob(names):
-        image = Image(path)
+        image = CriuImage(path)
         yield from image.entries
         image.save()

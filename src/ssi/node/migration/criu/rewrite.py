@@ -19,9 +19,9 @@ from pathlib import Path
 from ssi.node.base.processes import find_flagged
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.migration.criu import waits
-from ssi.node.migration.criu.clocks import SECOND, Clocks, read_clocks
+from ssi.node.migration.criu.clocks import SECOND, ClockReadings, read_clocks
 from ssi.node.migration.criu.expiries import add_expiries
-from ssi.node.migration.criu.images import Fields, Image, edit, read
+from ssi.node.migration.criu.images import CriuImage, Fields, edit, read
 from ssi.node.process.signals import make_info
 
 _TASK, _THREAD = 3, 5
@@ -98,7 +98,7 @@ def list_files(directory: Path) -> dict[int, tuple[int, int]]:
 
 def find_port(directory: Path, number: int) -> int:
     """Return the local port of the TCP or UDP socket with this file entry."""
-    entries = Image(directory / "files.img").entries
+    entries = CriuImage(directory / "files.img").entries
     entry = next((one for one in entries if one.number(FILE_ID) == number), Fields())
     return Fields(entry.text(_INET)).number(_PORT)
 
@@ -165,7 +165,7 @@ def find_highest(directory: Path) -> int:
 
 def make_external(directory: Path, entries: Collection[int]) -> None:
     """Have the plugin open these file entries, instead of CRIU."""
-    files = Image(directory / "files.img")
+    files = CriuImage(directory / "files.img")
     for entry in files.entries:
         kind = entry.number(FILE_TYPE)
         if entry.number(FILE_ID) not in entries or kind == FileType.EXTERNAL:
@@ -209,7 +209,7 @@ def free_terminals(directory: Path, fds: Collection[int]) -> list[tuple[int, int
     """
     found = list_files(directory)
     make_external(directory, {found[fd][0] for fd in fds})
-    files = Image(directory / "files.img")
+    files = CriuImage(directory / "files.img")
     by_id = {entry.number(FILE_ID): entry for entry in files.entries}
     taken: dict[int, int] = {}
     chosen: dict[int, int] = {}
@@ -227,7 +227,7 @@ def free_terminals(directory: Path, fds: Collection[int]) -> list[tuple[int, int
     return list(taken.items())
 
 
-def free_process(pid: int, directory: Path) -> Clocks:
+def free_process(pid: int, directory: Path) -> ClockReadings:
     """Make the images of a process that is held here fit for another node; return its clocks."""
     free_from_node(directory)
     add_expiries(pid, directory)
@@ -269,7 +269,7 @@ def note_advice(pid: int, directory: Path) -> None:
                 mapping.set(_ADVICE, mapping.number(_ADVICE) | _WIPE_ON_FORK)
 
 
-def set_clocks(directory: Path, clocks: Clocks) -> None:
+def set_clocks(directory: Path, clocks: ClockReadings) -> None:
     """Make the clocks of the process go on from `clocks`."""
     waits.arrive(directory, clocks)
     write_bytes(directory / SET_AT, b"%d" % time.time_ns())

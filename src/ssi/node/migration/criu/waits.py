@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from ssi.node.base.smallfiles import read_text, write_bytes
-from ssi.node.migration.criu.clocks import Clocks
+from ssi.node.migration.criu.clocks import ClockReadings
 
 NAME = "waits.img"
 """A line for each call: the thread, and the end of its wait in nanoseconds. An older checkpoint has
@@ -22,12 +22,12 @@ def _read(directory: Path) -> list[list[str]]:
         return []
 
 
-def leave(directory: Path, clocks: Clocks) -> None:
+def leave(directory: Path, clocks: ClockReadings) -> None:
     """Convert the deadlines to the clock of the process, which reads `clocks` now."""
     _shift(directory, clocks.monotonic - time.time_ns())
 
 
-def arrive(directory: Path, clocks: Clocks) -> None:
+def arrive(directory: Path, clocks: ClockReadings) -> None:
     """Convert the deadlines to the clock of the cluster; the process reads `clocks` now."""
     _shift(directory, time.time_ns() - clocks.monotonic)
 

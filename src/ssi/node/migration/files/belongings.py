@@ -26,7 +26,7 @@ from ssi.node.userland.root import SYSROOT
 from ssi.node.userland.rootfiles import identify
 
 
-class File(Record):
+class NamedFile(Record):
     """A named file that a process uses."""
 
     path: str
@@ -39,13 +39,13 @@ class File(Record):
     """The process has opened the file for writing."""
 
 
-def _read_file(pid: int, name: str, *, writable: bool = False) -> File | None:
+def _read_file(pid: int, name: str, *, writable: bool = False) -> NamedFile | None:
     """Return the file that a link of a process leads to; None for a file without a name."""
     link = f"/proc/{pid}/{name}"
     status = Path(link).stat()
     path = os.readlink(link).removeprefix(str(SYSROOT))
     if stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode):
-        return File(path, f"device {status.st_rdev}", "", 0, 0)
+        return NamedFile(path, f"device {status.st_rdev}", "", 0, 0)
     is_named = stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)
     if not (is_named or (stat.S_ISFIFO(status.st_mode) and path.startswith("/"))):
         return None
@@ -55,22 +55,22 @@ def _read_file(pid: int, name: str, *, writable: bool = False) -> File | None:
         path = find_link(pid, path, status.st_ino)
     size = status.st_size if stat.S_ISREG(status.st_mode) else 0
     changed = status.st_mtime_ns if stat.S_ISREG(status.st_mode) else 0
-    return File(path, identify(link), _rights_of(status), size, changed, writable)
+    return NamedFile(path, identify(link), _rights_of(status), size, changed, writable)
 
 
 def _rights_of(status: os.stat_result) -> str:
     return f"{status.st_mode:o} {status.st_uid} {status.st_gid}"
 
 
-Mapping_ = tuple[int, int, File | None]
+Mapping_ = tuple[int, int, NamedFile | None]
 
 
 class Belongings(Record):
     """All files of one process."""
 
-    program: File
-    directory: File
-    descriptors: Mapping[int, File | None]
+    program: NamedFile
+    directory: NamedFile
+    descriptors: Mapping[int, NamedFile | None]
     mappings: Collection[Mapping_]
     """First address, end and file of each mapping."""
 
@@ -85,9 +85,9 @@ class Belongings(Record):
 
     def dump(self) -> Message:
         """Return the belongings as a message that lists each file once."""
-        files: dict[File, int] = {}
+        files: dict[NamedFile, int] = {}
 
-        def number(file: File | None) -> int:
+        def number(file: NamedFile | None) -> int:
             return -1 if file is None else files.setdefault(file, len(files))
 
         found: Message = {
@@ -100,9 +100,9 @@ class Belongings(Record):
 
     @classmethod
     def load(cls, message: Message) -> Belongings:
-        files = wire.get(message, "files", list[File])
+        files = wire.get(message, "files", list[NamedFile])
 
-        def file(number: int) -> File | None:
+        def file(number: int) -> NamedFile | None:
             if not -1 <= number < len(files):
                 raise ProtocolError(f"file {number}")
             return None if number < 0 else files[number]
@@ -116,7 +116,7 @@ class Belongings(Record):
         mappings = [(begin, end, file(number)) for begin, end, number in mapped]
         return cls(program, directory, descriptors, mappings)
 
-    def list_named(self) -> Iterator[File]:
+    def list_named(self) -> Iterator[NamedFile]:
         """Give each file that is to be found by its name again."""
         mapped = (file for _, _, file in self.mappings)
         for file in dict.fromkeys(
@@ -141,7 +141,7 @@ class Belongings(Record):
             _check_same(saved[index][2] if index >= 0 and begin < saved[index][1] else None, file)
 
 
-def _check_same(was: File | None, now: File | None) -> None:
+def _check_same(was: NamedFile | None, now: NamedFile | None) -> None:
     if was is None or now is None:
         if either := was or now:
             raise CannotMove(f"{either.path} is another file by now")
@@ -149,7 +149,7 @@ def _check_same(was: File | None, now: File | None) -> None:
         raise CannotMove(f"{was.path} is another file by now")
 
 
-def _read_descriptors(pid: int) -> Iterator[tuple[int, File | None]]:
+def _read_descriptors(pid: int) -> Iterator[tuple[int, NamedFile | None]]:
     for fd, _ in list_open(pid):
         flags = flags_of(pid, fd)
         writable = flags & os.O_ACCMODE != os.O_RDONLY and not flags & os.O_PATH
@@ -195,7 +195,7 @@ def find_sizes(belongings: Belongings) -> dict[str, int]:
     return sizes
 
 
-def _check_unchanged(file: File, status: os.stat_result) -> None:
+def _check_unchanged(file: NamedFile, status: os.stat_result) -> None:
     if status.st_size < file.size:
         raise CannotMove(f"{file.path} has become shorter")
     if (status.st_size, status.st_mtime_ns) != (file.size, file.changed_ns):

@@ -24,7 +24,7 @@ from pathlib import Path
 from ssi.node.base.smallfiles import read_bytes
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.criu import BY_INODE
-from ssi.node.migration.criu.images import Fields, Image, edit, read
+from ssi.node.migration.criu.images import CriuImage, Fields, edit, read
 from ssi.node.migration.criu.rewrite import FILE_ID, NAME, REGULAR, SIZE, copy_entry
 from ssi.node.migration.files.links import DELETED, find_link
 from ssi.node.userland.root import SYSROOT
@@ -52,7 +52,7 @@ def find_names(pid: int, directory: Path) -> None:
     """
     if not (directory / _REMAPS).exists():
         return
-    remaps, files = Image(directory / _REMAPS), Image(directory / "files.img")
+    remaps, files = CriuImage(directory / _REMAPS), CriuImage(directory / "files.img")
     names = _list_unlinked(pid)
     links = _list_links(pid, directory)
     by_id = {entry.number(FILE_ID): entry for entry in files.entries}
@@ -138,7 +138,7 @@ def keep_mapped(directory: Path, entries: Collection[int]) -> None:
     CRIU has one entry for a file that a process has both open and mapped. The descriptor may stay
     with the ghost; the mapping goes along.
     """
-    files = Image(directory / "files.img")
+    files = CriuImage(directory / "files.img")
     by_id = {entry.number(FILE_ID): entry for entry in files.entries}
     regular = sorted(one for one in by_id.keys() & entries if by_id[one].has(REGULAR))
     others = dict(zip(regular, itertools.count(max(by_id) + 1)))
@@ -148,7 +148,7 @@ def keep_mapped(directory: Path, entries: Collection[int]) -> None:
     files.entries += [copy_entry(by_id[number], others[number]) for number in sorted(used)]
     files.save()
     if (directory / _REMAPS).exists():
-        remaps = Image(directory / _REMAPS)
+        remaps = CriuImage(directory / _REMAPS)
         for remap in [one for one in remaps.entries if one.number(_REMAP_OF) in used]:
             remaps.entries.append(mapped := Fields(remap.dump()))
             mapped.set(_REMAP_OF, others[remap.number(_REMAP_OF)])

@@ -24,7 +24,7 @@ from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.state import State
 from ssi.node.migration.criu.criu import ENTER, FOLLOWING, TransferMode
-from ssi.node.migration.criu.images import Fields, Image
+from ssi.node.migration.criu.images import CriuImage, Fields
 from ssi.node.migration.criu.watched import Watched, wait_first
 from ssi.node.process.location import Locator
 from ssi.node.userland.root import USERLAND
@@ -72,7 +72,7 @@ def find_missing(image: Path) -> list[tuple[int, int]]:
     """Return where pages are that follow later: addresses, and how many from there on."""
     return [
         (entry.number(_ADDRESS), entry.number(_PAGES))
-        for entry in Image(image).entries[_HEAD:]
+        for entry in CriuImage(image).entries[_HEAD:]
         if entry.number(_FLAGS) & _LAZY
     ]
 
@@ -80,7 +80,7 @@ def find_missing(image: Path) -> list[tuple[int, int]]:
 def add_following(directory: Path, pid: int) -> None:
     """Add the pages that CRIU has not seen to the pagemap image of a process."""
     pairs = sorted(_PAIR.iter_unpack(read_bytes(directory / FOLLOWING)))
-    image = Image(directory / f"pagemap-{pid}.img")
+    image = CriuImage(directory / f"pagemap-{pid}.img")
     known = 0
     for address, count in pairs:
         # CRIU scans some pages twice where mappings are small.

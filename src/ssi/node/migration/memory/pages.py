@@ -63,7 +63,7 @@ def _receive_into(connection: socket.socket, view: memoryview) -> None:
         raise ProtocolError("the pages have no end")
 
 
-class _Entry(Value):
+class _PagemapEntry(Value):
     """Consecutive pages and their flags."""
 
     address: int
@@ -85,7 +85,7 @@ class _Memory:
         self._map: BinaryIO | None = None
         self._buffer = buffer
         self._made = 0
-        self._early: collections.deque[_Entry] = collections.deque()
+        self._early: collections.deque[_PagemapEntry] = collections.deque()
         """Pages that arrived before other pages that may have lower addresses."""
         self._spool = os.memfd_create("pages")
         """The contents of these pages: ssid's heap would not give the memory back."""
@@ -112,16 +112,16 @@ class _Memory:
                 while written < len(view):
                     written += os.write(fd, view[written:])
 
-    def _map_entry(self, entry: _Entry) -> None:
+    def _map_entry(self, entry: _PagemapEntry) -> None:
         assert self._map
         self._map.write(Fields.of({1: entry.address, 2: entry.count, 4: entry.flags}).dump_entry())
 
-    def keep(self, connection: socket.socket, entry: _Entry) -> None:
+    def keep(self, connection: socket.socket, entry: _PagemapEntry) -> None:
         """Take pages whose place is not known yet."""
         self._receive(connection, entry.size, self._spool)
         self._early.append(entry)
 
-    def add(self, connection: socket.socket, entry: _Entry) -> None:
+    def add(self, connection: socket.socket, entry: _PagemapEntry) -> None:
         """Receive pages whose addresses follow all pages written so far."""
         self.place_early(entry.address)
         self._map_entry(entry)
@@ -221,11 +221,11 @@ class _Receiver:
         """Return the number of pages received, without the early pages, and the times."""
         return Received(self._pages, self._ended - self._began, self._first - self._began)
 
-    def _read_head(self) -> tuple[int, int, _Entry]:
+    def _read_head(self) -> tuple[int, int, _PagemapEntry]:
         _receive_into(self._connection, memoryview(self._head))
         word, count, address, place = _HEAD.unpack(self._head)
         command, flags = word & ((1 << _COMMAND_BITS) - 1), word >> _COMMAND_BITS
-        return command, place, _Entry(address, count, flags)
+        return command, place, _PagemapEntry(address, count, flags)
 
     def _open(self, place: int, expected: int) -> None:
         self._began = self._began if self._memory else time.monotonic()
@@ -241,7 +241,7 @@ class _Receiver:
             self._process = self._memory
             self._memory.make_room(self._connection, expected * _PAGE)
 
-    def _add(self, memory: _Memory, entry: _Entry) -> None:
+    def _add(self, memory: _Memory, entry: _PagemapEntry) -> None:
         self._first = self._first if self._pages else time.monotonic()
         memory.add(self._connection, entry)
         self._pages += entry.size // _PAGE

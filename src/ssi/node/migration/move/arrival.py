@@ -18,12 +18,12 @@ from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.watched import Watched, wait_first
 from ssi.node.migration.files.locks import Lock, Locks, find_waiting, list_takers
 from ssi.node.migration.move.imaging import Criu
-from ssi.node.migration.move.protocol import Outcome, TargetStep
-from ssi.node.migration.move.spec import File, Spec
+from ssi.node.migration.move.protocol import TargetOutcome, TargetStep
+from ssi.node.migration.move.spec import RemoteFile, Spec
 from ssi.node.migration.move.stages import Progress
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.kernel import LocalKernel
-from ssi.node.process.lifecycle.body import Body, Phase
+from ssi.node.process.lifecycle.body import Body, BodyPhase
 from ssi.node.process.lifecycle.ghost import Ghost
 from ssi.node.process.lifecycle.standin import StandIn
 from ssi.node.process.lifecycle.table import Cell
@@ -36,7 +36,7 @@ GIVEN_UP = "given-up"
 """A file beside the images: the ghost or stand-in has been given up. Has the PID and the source."""
 
 
-class Stage(enum.IntEnum):
+class ArrivalStage(enum.IntEnum):
     COMES = enum.auto()
     """CRIU is restoring the process."""
     READY = enum.auto()
@@ -65,7 +65,7 @@ class Stood:
     called: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
     """Set when ssid knows the fork that the ghost leaves for other nodes' users, if any."""
 
-    def has(self, file: File) -> bool:
+    def has(self, file: RemoteFile) -> bool:
         """Return whether `kept` has a duplicate of the descriptor to which `file` leads."""
         return self.ghost is not None and file.is_of(self.ghost.now) and file.fd in self.kept
 
@@ -86,7 +86,7 @@ class Newcomer:
     def make_body(self, bodies: Bodies) -> Body:
         """Return a new record of the process."""
         spec = self.spec
-        new = bodies.make(spec.ghost, spec.home, Phase.ARRIVING)
+        new = bodies.make(spec.ghost, spec.home, BodyPhase.ARRIVING)
         return dataclasses.replace(
             new, tty=spec.tty, pinned=spec.pinned, devices=spec.devices, ghost_pid=spec.ghost_pid
         )
@@ -102,7 +102,7 @@ class Arrival(Progress):
     """The node that the process leaves."""
     members: Sequence[Newcomer]
     """Each after its parent."""
-    stage: enum.IntEnum = dataclasses.field(default=Stage.COMES, kw_only=True)
+    stage: enum.IntEnum = dataclasses.field(default=ArrivalStage.COMES, kw_only=True)
     lazy: bool = False
     """A pager fetches the memory of the process."""
     stood: Stood | None = None
@@ -113,7 +113,7 @@ class Arrival(Progress):
     takers: list[Watched] = dataclasses.field(default_factory=list)
     """The helpers that wait for the locks of the process."""
     step: TargetStep = TargetStep.RESTORE
-    verdict: Outcome | None = None
+    verdict: TargetOutcome | None = None
     """The source's first word on the move."""
     failure: Exception | None = None
     """Why the restore has failed."""
@@ -160,14 +160,14 @@ class Arrival(Progress):
         self.step = step
         self._changes.notify()
 
-    def on_verdict(self, verdict: Outcome) -> None:
+    def on_verdict(self, verdict: TargetOutcome) -> None:
         """Take the source's verdict; a refusal also ends a restore."""
         self.verdict = self.verdict or verdict
-        if self.step is TargetStep.RESTORE and verdict is not Outcome.NOBODY:
-            self.reach(Stage.REFUSED)
+        if self.step is TargetStep.RESTORE and verdict is not TargetOutcome.NOBODY:
+            self.reach(ArrivalStage.REFUSED)
         self._changes.notify()
 
-    async def wait_verdict(self) -> Outcome:
+    async def wait_verdict(self) -> TargetOutcome:
         while self.verdict is None:
             await self._changes.wait()
         return self.verdict
@@ -199,20 +199,20 @@ class Arrival(Progress):
         """Record that the process becomes its ghost or stand-in again: the restore has failed."""
         self.given_up = False
         (self.directory / GIVEN_UP).unlink(missing_ok=True)
-        self.reach(Stage.BACK)
+        self.reach(ArrivalStage.BACK)
 
     async def wait_ready(self, end: Awaitable[object], locks: Locks) -> None:
         """Wait until the process is held, or raise CannotMove with the reason for its end.
 
         `end` completes when the task that CRIU turns into the process has ended.
         """
-        words = [end, self.wait(Stage.READY)]
+        words = [end, self.wait(ArrivalStage.READY)]
         still = await wait_first(words, lambda: self._criu.spent(self.pid, self.criu_pid))
-        if self.stage == Stage.READY:
+        if self.stage == ArrivalStage.READY:
             if self.takers:
                 await locks.wait_queued(self.takers)
             await locks.check(self.locks, {taker.pid for taker in self.takers})
-        elif self.stage == Stage.REFUSED:
+        elif self.stage == ArrivalStage.REFUSED:
             raise criu.CannotMove("the process stays on its node")
         else:
             raise criu.CannotMove(

@@ -18,20 +18,20 @@ from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import close_by_thread, wait_at_most
 from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.criu import criu
-from ssi.node.migration.criu.barrier import Answer, Question, Verdict
+from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.move import messages
-from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, Newcomer, Stage
+from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, ArrivalStage, Newcomer
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.reception import Reception
-from ssi.node.migration.move.spec import File, Spec
-from ssi.node.migration.move.standing import Standing
+from ssi.node.migration.move.spec import RemoteFile, Spec
+from ssi.node.migration.move.standing import InPlaceRestores
 from ssi.node.objects.relay.saved import path_of
 from ssi.node.process import flocks
 from ssi.node.process.bodies import FD_MASK
 from ssi.node.process.descriptors import open_on_root
 from ssi.node.process.lifecycle.body import Body, on_drop
-from ssi.node.process.lifecycle.ghost import Kind
+from ssi.node.process.lifecycle.ghost import GhostKind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.recovery import Recovered
@@ -68,7 +68,7 @@ class Arrivals:
         self._relays = equipment.relays
         self._barrier = equipment.barrier
         self._pagers = equipment.pagers
-        self._standing = Standing(table.locator, equipment)
+        self._standing = InPlaceRestores(table.locator, equipment)
         self._reception = Reception(table.rpc, table.recovery, self._settle, self._end)
         self._tasks = Tasks()
         self._unrecorded: list[Path] = []
@@ -230,7 +230,7 @@ class Arrivals:
     ) -> list[Newcomer]:
         """Receive images and pages into a directory; return the processes."""
         ghost = self._ghosts.find(request.pid)
-        takes_place = ghost is not None and ghost.now.kind == Kind.PLACEHOLDER
+        takes_place = ghost is not None and ghost.now.kind == GhostKind.PLACEHOLDER
         try:
             with self._criu.listen(self._locator.node, call.node) as place:
                 await call.send(messages.Expected(place.describe(), takes_place))
@@ -298,7 +298,7 @@ class Arrivals:
             for body in arrival.bodies:
                 self._bodies.begin(body)
             await self._connections.begin(arrival.move)
-        arrival.reach(Stage.CONTINUES if continues else Stage.ENDS)
+        arrival.reach(ArrivalStage.CONTINUES if continues else ArrivalStage.ENDS)
         await self._relays.begin(arrival.move, continues=continues)
         self._kernel.hit("arrival-ended", arrival.criu_pid)
         await self._clear_away(arrival)
@@ -344,32 +344,32 @@ class Arrivals:
 
     async def _on_question(
         self, arrival: Arrival, question: Question, number: int, asker: int
-    ) -> Answer:
+    ) -> PluginAnswer:
         if question == Question.READY:
-            arrival.reach(Stage.READY)
-            await arrival.wait(Stage.CONTINUES)
-            continues = arrival.stage == Stage.CONTINUES and await arrival.has_locks()
-            return Answer(Verdict.CONTINUE if continues else Verdict.KILL)
-        if arrival.stage < Stage.CONTINUES:
+            arrival.reach(ArrivalStage.READY)
+            await arrival.wait(ArrivalStage.CONTINUES)
+            continues = arrival.stage == ArrivalStage.CONTINUES and await arrival.has_locks()
+            return PluginAnswer(Verdict.CONTINUE if continues else Verdict.KILL)
+        if arrival.stage < ArrivalStage.CONTINUES:
             if question == Question.CRIU and not arrival.restorer:
                 self._watch_restorer(arrival, asker)
                 # Before CRIU sets limits and timers of CPU time, which count from the usage.
                 self._kernel.raise_usage(arrival.pid, *arrival.spec.usage)
                 self._kernel.hit("arrival-restoring", asker)
-                return Answer(Verdict.CONTINUE)
+                return PluginAnswer(Verdict.CONTINUE)
             if question == Question.FILE:
                 return await self._give_file(arrival, number, asker)
             if question == Question.LOCK:
                 arrival.takers.append(self._criu.watch(number))
-                return Answer(Verdict.CONTINUE)
+                return PluginAnswer(Verdict.CONTINUE)
         if asker == arrival.pid:
             return await self._standing.on_question(arrival, question, number)
-        return Answer(Verdict.REFUSED)
+        return PluginAnswer(Verdict.REFUSED)
 
-    async def _give_file(self, arrival: Arrival, entry: int, asker: int) -> Answer:
+    async def _give_file(self, arrival: Arrival, entry: int, asker: int) -> PluginAnswer:
         file = next((one for one in arrival.spec.files if one.entry == entry), None)
         if file is None:
-            return Answer(Verdict.REFUSED)
+            return PluginAnswer(Verdict.REFUSED)
         try:
             if file.opened and not (arrival.stood and arrival.stood.has(file)):
                 fd = await self._open_again(arrival, file, asker)
@@ -378,19 +378,19 @@ class Arrivals:
         except OSError as error:
             # A repeated request would fail as well.
             logger.warning("move %s: file %d: %s", arrival.move, entry, error)
-            return Answer(Verdict.REFUSED)
-        return Answer(Verdict.CONTINUE, fd)
+            return PluginAnswer(Verdict.REFUSED)
+        return PluginAnswer(Verdict.CONTINUE, fd)
 
     def _watch_restorer(self, arrival: Arrival, pid: int) -> None:
         arrival.restorer = restorer = self._criu.watch(pid)
 
         async def watch() -> None:
             await restorer.ended.wait()
-            arrival.reach(Stage.FAILED)
+            arrival.reach(ArrivalStage.FAILED)
 
         self._tasks.spawn(watch())
 
-    async def _open_again(self, arrival: Arrival, file: File, asker: int) -> int:
+    async def _open_again(self, arrival: Arrival, file: RemoteFile, asker: int) -> int:
         """Open a file of the root that other nodes have open."""
         assert file.opened
         fd = await asyncio.to_thread(open_on_root, file.opened, asker)
@@ -402,7 +402,7 @@ class Arrivals:
                 flocks.lock_by(fd, by)
         return fd
 
-    async def _open(self, arrival: Arrival, file: File) -> int:
+    async def _open(self, arrival: Arrival, file: RemoteFile) -> int:
         """Return a descriptor for an open file of the process."""
         flags = file.flags & (os.O_ACCMODE | os.O_NONBLOCK)
         saved = path_of(arrival.directory, file.entry)

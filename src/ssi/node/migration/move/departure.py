@@ -19,14 +19,14 @@ from ssi.node.process.bodies import Bodies
 from ssi.node.process.family import Child
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.body import Body
-from ssi.node.process.lifecycle.ghost import Kind
+from ssi.node.process.lifecycle.ghost import GhostKind
 from ssi.node.process.lifecycle.table import Cell
 
 RECORD = "record"
 """A file beside the images: the state for the next ssid, from when the target is asked."""
 
 
-class Stage(enum.IntEnum):
+class DepartureStage(enum.IntEnum):
     """The progress of a departure."""
 
     MOVES = enum.auto()
@@ -43,7 +43,7 @@ class Stage(enum.IntEnum):
 class Plan(wire.Value):
     """The ghost and the descriptors that a leaving process leaves on this node."""
 
-    kind: Kind | str = ""
+    kind: GhostKind | str = ""
     """The kind of ghost that the process becomes; empty: the process ends here."""
     kept: Sequence[int] = ()
     """The descriptors that stay with that ghost."""
@@ -99,7 +99,7 @@ class Departure(Progress):
     target: int
     members: Sequence[Leaver]
     """Each after its parent."""
-    stage: enum.IntEnum = dataclasses.field(default=Stage.MOVES, kw_only=True)
+    stage: enum.IntEnum = dataclasses.field(default=DepartureStage.MOVES, kw_only=True)
     resumed: bool = False
     """An earlier ssid began this departure."""
     takes_place: bool = False
@@ -144,7 +144,7 @@ class Departure(Progress):
     @property
     def continues(self) -> bool:
         """Whether the process goes on at the target."""
-        return self.stage in {Stage.CONTINUES, Stage.RUNS, Stage.LEFT}
+        return self.stage in {DepartureStage.CONTINUES, DepartureStage.RUNS, DepartureStage.LEFT}
 
     def save(self, kernel: LocalKernel) -> None:
         """Record the departure for the next ssid."""

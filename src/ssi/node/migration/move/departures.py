@@ -23,7 +23,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import STILL_S, Fate, wait_first
 from ssi.node.migration.move import messages
-from ssi.node.migration.move.departure import Departure, Leaver, Stage
+from ssi.node.migration.move.departure import Departure, DepartureStage, Leaver
 from ssi.node.migration.move.dumps import STAYS, Dumps
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.handover import Handover
@@ -169,7 +169,7 @@ class Departures:
         try:
             for before in [one for one in self._all.values() if pids.intersection(one.pids)]:
                 # The process has come back since that move, or an earlier ssid began that move.
-                await before.wait(Stage.STAYED)
+                await before.wait(DepartureStage.STAYED)
                 is_same = before.target == target and pids.issubset(before.pids)
                 if before.resumed and before.continues and is_same:
                     return
@@ -198,13 +198,13 @@ class Departures:
         for member in request.pids:
             await self._dumps.make_ready(member)
         while relative := self._find_leaving_relative(pid):
-            await relative.wait(Stage.CONTINUES)
+            await relative.wait(DepartureStage.CONTINUES)
         members = [self._make_member(one) for one in request.pids]
         mode = self._criu.choose_mode(pid, whole=request.whole)
         departure = Departure(self._dumps.load(pid, mode, request.descendants), target, members)
         self._all[departure.move] = departure
         moving = self._tasks.spawn(self._carry(departure))
-        await wait_first([asyncio.shield(moving), departure.wait(Stage.RUNS)])
+        await wait_first([asyncio.shield(moving), departure.wait(DepartureStage.RUNS)])
         if departure.continues and not moving.done():
             # The caller need not wait for the remaining steps.
             return
@@ -229,7 +229,7 @@ class Departures:
         for one in self._all.values():
             is_child = one.first.body and parent_of(one.first.pid) == pid
             is_parent = self._bodies.find(pid) and parent_of(pid) in one.pids
-            if one.stage is Stage.MOVES and (is_child or is_parent):
+            if one.stage is DepartureStage.MOVES and (is_child or is_parent):
                 return one
         return None
 
@@ -240,7 +240,7 @@ class Departures:
         for body in departure.bodies:
             self._bodies.apply(body, on_move_end)
         self._tasks.spawn(self._relays.settle(departure.move, left=departure.continues))
-        departure.reach(Stage.LEFT if departure.continues else Stage.STAYED)
+        departure.reach(DepartureStage.LEFT if departure.continues else DepartureStage.STAYED)
 
     async def _carry(self, departure: Departure) -> None:
         """Move the process; raises SsiError, ProcessLookupError if the process stays."""
@@ -375,13 +375,13 @@ class Departures:
     async def _answer_child_left(self, request: ChildLeft, _: Call) -> None:
         """Note a child's new place once its parent rests: a move has its own list of children."""
         while moving := [one for one in self._all.values() if request.parent in one.pids]:
-            await moving[0].wait(Stage.STAYED)
+            await moving[0].wait(DepartureStage.STAYED)
         self._family.on_child_left(request.parent, request.pid, request.home)
 
     async def _answer_depart_end(self, request: messages.AwaitVerdict, _: Call) -> bool:
         departure = self._all.get(request.move)
         if departure:
-            await departure.wait(Stage.STAYED)
+            await departure.wait(DepartureStage.STAYED)
         return bool(departure and departure.continues)
 
     async def _answer_runs(self, request: messages.Runs, _: Call) -> None:
@@ -389,4 +389,4 @@ class Departures:
         if departure and departure.continues:
             for pid in departure.pids:
                 await self._locator.notify_move(pid)
-            departure.reach(Stage.RUNS)
+            departure.reach(DepartureStage.RUNS)

@@ -28,18 +28,18 @@ from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.rewrite import FileType
 from ssi.node.migration.files import unlinked
 from ssi.node.migration.files.locks import list_locks
-from ssi.node.migration.move.spec import File
+from ssi.node.migration.move.spec import RemoteFile
 from ssi.node.migration.obstacles import sockets
 from ssi.node.objects.relay.relays import Relays
-from ssi.node.objects.relay.saved import Saved, pass_descriptors, path_of
-from ssi.node.porter.frames import Kind
+from ssi.node.objects.relay.saved import SavedSocket, pass_descriptors, path_of
+from ssi.node.porter.frames import ObjectKind
 from ssi.node.porter.opened import kind_of
 from ssi.node.process import flocks, positions
 from ssi.node.process.bodies import FD_MASK
 from ssi.node.process.descriptors import describe_one, find_sharers, flags_of, is_same, list_open
 from ssi.node.process.device import PATH, Device, duplicated, duplicated_socket
 from ssi.node.process.jobcontrol import list_people
-from ssi.node.process.lifecycle.body import Body, Phase
+from ssi.node.process.lifecycle.body import Body, BodyPhase
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.location import Locator
 from ssi.node.process.pipes import read_pipe
@@ -59,7 +59,7 @@ class Sorted:
     """The descriptors that stay with the ghost or remnant here."""
     halves: list[int] = dataclasses.field(default_factory=list)
     """The kept descriptors that are sockets."""
-    files: list[File] = dataclasses.field(default_factory=list)
+    files: list[RemoteFile] = dataclasses.field(default_factory=list)
     """The files that the plugin is to open on the target."""
     owners: dict[str, Cell[Body]] = dataclasses.field(default_factory=dict)
     """The remnants on other nodes whose descriptors the process uses, by their ids."""
@@ -103,7 +103,9 @@ class Files:
                 image = path_of(directory, entry)
                 differs = await self._describe_half(pid, body, fd, found, image)
             pipe = read_pipe(pid, fd, await asyncio.to_thread(os.stat, f"/proc/{pid}/fd/{fd}"))
-            file = File(entry, self._locator.node, keeper, fd, flags, relay=fd in halves, pipe=pipe)
+            file = RemoteFile(
+                entry, self._locator.node, keeper, fd, flags, relay=fd in halves, pipe=pipe
+            )
             file = dataclasses.replace(file, **differs)
             if file.ghost == keeper and not file.process:
                 found.kept.append(fd)
@@ -146,7 +148,7 @@ class Files:
             if error.errno == errno.ENXIO:
                 return {}
             raise CannotMove(f"its descriptor {fd} is of a device of this node") from error
-        if kind_of(handle) == Kind.PROCESS:
+        if kind_of(handle) == ObjectKind.PROCESS:
             return {"process": handle}
         return self._find_owner(handle, body, found)
 
@@ -163,7 +165,7 @@ class Files:
                 if relay and owner:
                     await self._relays.freeze(relay, path, near, halves)
                 else:
-                    Saved.of(near, halves).write(path)
+                    SavedSocket.of(near, halves).write(path)
             except OSError as error:
                 raise CannotMove(f"its descriptor {fd}: {error.strerror}") from error
         return owner
@@ -175,7 +177,7 @@ class Files:
         except OSError:
             # The handle leads nowhere, on the target as here.
             return {"fd": handle & FD_MASK, "node": 0, "ghost": ""}
-        if owner.now.phase is Phase.LINK:
+        if owner.now.phase is BodyPhase.LINK:
             found.owners[owner.now.id] = owner
         elif owner is not body:
             # The handle belongs to another body, such as a parent that forked the process here.
@@ -192,7 +194,7 @@ class Files:
                 "find a handle", errno.ENOENT, errno.ESRCH, errno.EBADF, errno.ENXIO, errno.EIO
             ):
                 handle = shown or await self._device.find_handle(other, fd)
-                if kind_of(handle) == Kind.FILE:
+                if kind_of(handle) == ObjectKind.FILE:
                     body, theirs = self._locator.bodies.of(handle)
                     found |= {theirs} if body is owner else set()
         return sorted(found | self._relays.list_used(owner))

@@ -15,7 +15,7 @@ from typing import Any
 from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.waiting import wait_until
 from ssi.node.migration.criu import criu
-from ssi.node.migration.criu.barrier import Answer, Question, Verdict
+from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import CriuKilled, Fate, Watched, wait_first
 from ssi.node.migration.move.equipment import Equipment
@@ -28,11 +28,11 @@ DONE = "done"
 
 TRACED_S = 5.0
 
-STAYS = Answer(Verdict.CONTINUE)
+STAYS = PluginAnswer(Verdict.CONTINUE)
 """The answer to CRIU for a process that goes on here."""
 
 
-class Stage(enum.IntEnum):
+class DumpStage(enum.IntEnum):
     RUNS = enum.auto()
     """CRIU is loaded, and waits for a connection for the images."""
     BEGUN = enum.auto()
@@ -65,15 +65,15 @@ class Dump(Progress):
     mode: TransferMode = TransferMode.BY_CRIU
     """How the memory of the process travels."""
     descendants: Sequence[int] = ()
-    stage: enum.IntEnum = dataclasses.field(default=Stage.RUNS, kw_only=True)
+    stage: enum.IntEnum = dataclasses.field(default=DumpStage.RUNS, kw_only=True)
     line: socket.socket | None = None
     """The connection for the images."""
     prepare: Callable[[], Awaitable[None]] | None = None
     """Called when the process is frozen, before CRIU reads anything; raises CannotMove."""
     refusal: CannotMove | None = None
-    answer: Answer = STAYS
+    answer: PluginAnswer = STAYS
     """The verdict on the process, for CRIU."""
-    answers: Mapping[int, Answer] = dataclasses.field(default_factory=dict)
+    answers: Mapping[int, PluginAnswer] = dataclasses.field(default_factory=dict)
     """The verdicts that differ from `answer`, by PID. CRIU asks for each held process."""
     failure: int = 0
     """The errno of CRIU's last failure."""
@@ -87,16 +87,16 @@ class Dump(Progress):
 
     @property
     def is_decided(self) -> bool:
-        return self.stage >= Stage.DECIDED
+        return self.stage >= DumpStage.DECIDED
 
     def begin(self, connection: socket.socket) -> None:
         """Let CRIU begin the dump and send the memory through `connection`."""
         self.line = connection
-        self.reach(Stage.BEGUN)
+        self.reach(DumpStage.BEGUN)
 
     async def wait_dumped(self, refused: asyncio.Future[Any] | None = None) -> None:
         """Wait until the images are written; raises CannotMove, or the error of `refused`."""
-        events: list[Awaitable[object]] = [self.criu.ended.wait(), self.wait(Stage.DUMPED)]
+        events: list[Awaitable[object]] = [self.criu.ended.wait(), self.wait(DumpStage.DUMPED)]
         if refused:
             events.append(asyncio.shield(refused))
         progress = await wait_first(events, lambda: self._criu.spent(self.criu.pid))
@@ -104,7 +104,7 @@ class Dump(Progress):
             await refused
         if not progress:
             raise CannotMove("CRIU makes no progress")
-        if self.stage < Stage.DUMPED:
+        if self.stage < DumpStage.DUMPED:
             # A starting CRIU has a child that sleeps for ever if CRIU is killed just then.
             await asyncio.to_thread(self._criu.end_takers, self.directory.name)
             raise self.refusal or criu.explain_dump(self.directory)
@@ -113,43 +113,47 @@ class Dump(Progress):
 
     async def hold(self) -> None:
         """Make the process end if CRIU is killed from now on; raises CannotMove."""
-        self.reach(Stage.HOLDS)
-        await wait_first([self.wait(Stage.HELD), self.criu.ended.wait()])
-        if self.stage < Stage.HELD and self.fate != Fate.GONE:
+        self.reach(DumpStage.HOLDS)
+        await wait_first([self.wait(DumpStage.HELD), self.criu.ended.wait()])
+        if self.stage < DumpStage.HELD and self.fate != Fate.GONE:
             raise CriuKilled
 
-    def decide(self, answer: Answer, answers: Mapping[int, Answer] | None = None) -> None:
+    def decide(
+        self, answer: PluginAnswer, answers: Mapping[int, PluginAnswer] | None = None
+    ) -> None:
         """Give CRIU this verdict, unless CRIU has a verdict already."""
-        if self.stage < Stage.DECIDED:
+        if self.stage < DumpStage.DECIDED:
             self.answer, self.answers = answer, answers or {}
-            self.reach(Stage.DECIDED)
+            self.reach(DumpStage.DECIDED)
 
-    async def on_question(self, question: Question, number: int) -> Answer:
+    async def on_question(self, question: Question, number: int) -> PluginAnswer:
         if question == Question.BEGIN:
-            await self.wait(Stage.BEGUN)
+            await self.wait(DumpStage.BEGUN)
             # ssid may have decided that the process stays before there was a connection.
             if self.line is None:
-                return Answer(Verdict.KILL)
-            return Answer(Verdict.CONTINUE, os.dup(self.line.fileno()))
+                return PluginAnswer(Verdict.KILL)
+            return PluginAnswer(Verdict.CONTINUE, os.dup(self.line.fileno()))
         if question == Question.DUMPED:
             self.failure = max(-number, 0)
-            self.reach(Stage.DUMPED)
-            await self.wait(Stage.HOLDS)
-            return self.answer if self.stage >= Stage.DECIDED else Answer(Verdict.HOLD)
+            self.reach(DumpStage.DUMPED)
+            await self.wait(DumpStage.HOLDS)
+            return self.answer if self.stage >= DumpStage.DECIDED else PluginAnswer(Verdict.HOLD)
         if question == Question.HELD:
-            self.reach(Stage.HELD)
-            await self.wait(Stage.DECIDED)
+            self.reach(DumpStage.HELD)
+            await self.wait(DumpStage.DECIDED)
             return self.answers.get(number, self.answer)
         if question == Question.DONE and self._kernel.hit("departure-followed", self.criu.pid):
-            return Answer(Verdict.CONTINUE)
-        if question == Question.DONE and self.stage < Stage.DONE:
+            return PluginAnswer(Verdict.CONTINUE)
+        if question == Question.DONE and self.stage < DumpStage.DONE:
             if number == 0:
                 (self.directory / DONE).touch()
             self.failure = -number
-            self.reach(Stage.DONE)
-        return await self._prepare() if question == Question.FROZEN else Answer(Verdict.CONTINUE)
+            self.reach(DumpStage.DONE)
+        return (
+            await self._prepare() if question == Question.FROZEN else PluginAnswer(Verdict.CONTINUE)
+        )
 
-    async def _prepare(self) -> Answer:
+    async def _prepare(self) -> PluginAnswer:
         try:
             for pid in self.pid, *self.descendants:
                 self.nices |= self._criu.read_nices(pid)
@@ -159,7 +163,7 @@ class Dump(Progress):
             self.refusal = error
         except OSError as error:
             self.refusal = Changed(f"the process could not be inspected: {error}")
-        return Answer(Verdict.REFUSED if self.refusal else Verdict.CONTINUE)
+        return PluginAnswer(Verdict.REFUSED if self.refusal else Verdict.CONTINUE)
 
 
 class Dumps:
@@ -202,15 +206,15 @@ class Dumps:
             self._kernel, self._criu, pid, start_time, directory, self._criu.watch_again(*dumper)
         )
         if (directory / DONE).exists():
-            dump.reach(Stage.DONE)
+            dump.reach(DumpStage.DONE)
         self._add(dump)
         return dump
 
     def _add(self, dump: Dump) -> None:
         """Answer the questions of CRIU's plugin about a dump."""
 
-        async def on_question(question: Question, number: int, _: int) -> Answer:
-            if question == Question.DUMPED and number > 0 and dump.stage < Stage.DUMPED:
+        async def on_question(question: Question, number: int, _: int) -> PluginAnswer:
+            if question == Question.DUMPED and number > 0 and dump.stage < DumpStage.DUMPED:
                 self._pagers.add_keeper(number)
             return await dump.on_question(question, number)
 

@@ -15,19 +15,19 @@ from collections.abc import Awaitable, Callable, Sequence
 from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base.pids import origin_of
 from ssi.node.cluster.ics.ics import Stream
-from ssi.node.migration.criu.barrier import Answer, Verdict, make_ghost
+from ssi.node.migration.criu.barrier import PluginAnswer, Verdict, make_ghost
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import CriuKilled, Fate, wait_first
 from ssi.node.migration.move import dumps, messages
-from ssi.node.migration.move.departure import Departure, Leaver, Plan, Stage
+from ssi.node.migration.move.departure import Departure, DepartureStage, Leaver, Plan
 from ssi.node.migration.move.descriptors import Sorted, refuse_descriptors
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.protocol import Step, step
 from ssi.node.migration.move.spec import Spec
 from ssi.node.objects.notices import NoticesMissed
 from ssi.node.process.family import Child, Family
-from ssi.node.process.lifecycle.body import Phase, on_leave
-from ssi.node.process.lifecycle.ghost import Contact, Ghost, Kind, on_forget
+from ssi.node.process.lifecycle.body import BodyPhase, on_leave
+from ssi.node.process.lifecycle.ghost import Contact, Ghost, GhostKind, on_forget
 from ssi.node.process.lifecycle.users import Users
 from ssi.node.process.messages import BodyMoves, FindBody
 
@@ -138,14 +138,14 @@ class Handover:
         ]
 
     def _plan(self, departure: Departure, member: Leaver, found: Sorted) -> Plan:
-        kind: Kind | str = Kind.GHOST
+        kind: GhostKind | str = GhostKind.GHOST
         if member.body:
             children_here = any(one.node == self._locator.node for one in member.children)
-            kind = Kind.REMNANT if found.kept or children_here else ""
+            kind = GhostKind.REMNANT if found.kept or children_here else ""
             parent = self._kernel.parent_of(member.pid)
             stays = origin_of(parent) and parent not in departure.pids
             if stays and not self._locator.only_holds_pid(parent):
-                kind = Kind.PLACEHOLDER
+                kind = GhostKind.PLACEHOLDER
         owners = [(owner.now.home, owner.now.id) for owner in found.owners.values()]
         return Plan(kind, found.kept, found.halves, owners)
 
@@ -156,7 +156,7 @@ class Handover:
         if above and above.now.is_substitute:
             return above.now.stands_for
         is_visitor = above is None or above.now.is_for_visitors
-        is_nobodys = member.body and is_visitor and member.plan.kind != Kind.PLACEHOLDER
+        is_nobodys = member.body and is_visitor and member.plan.kind != GhostKind.PLACEHOLDER
         return 0 if is_nobodys else parent
 
     def _list_ancestors(self, pid: int, session: int) -> list[int]:
@@ -214,7 +214,7 @@ class Handover:
         """Wait until the process is restored and held on the target; raises SsiError."""
         ready = asyncio.ensure_future(self._receive_ready(departure, stream))
         waits: list[Awaitable[object]] = [asyncio.shield(ready)]
-        if departure.dump.stage < dumps.Stage.HELD:
+        if departure.dump.stage < dumps.DumpStage.HELD:
             waits.append(departure.dump.criu.ended.wait())
         # The target limits this wait.
         await wait_first(waits)
@@ -266,7 +266,7 @@ class Handover:
     async def _kill(self, departure: Departure) -> None:
         if departure.first.body and departure.goes_home:
             self._bodies.apply(departure.first.body, on_leave)
-        departure.dump.decide(Answer(Verdict.KILL))
+        departure.dump.decide(PluginAnswer(Verdict.KILL))
 
     # -- the process leaves ----------------------------------------------------------------------
 
@@ -297,7 +297,7 @@ class Handover:
         if departure.descendants and any(body.now.doomed for body in bodies):
             raise CannotMove(KILLED)  # a ghost's refusal would cost the others their lives
         self.check_parent(departure)
-        if first.body and first.plan.kind != Kind.PLACEHOLDER:
+        if first.body and first.plan.kind != GhostKind.PLACEHOLDER:
             await self._family.pass_home(first.pid, first.body.now.home)
 
     async def _redirect(self, departure: Departure) -> None:
@@ -326,19 +326,19 @@ class Handover:
             member.pid,
             departure.target,
             member.start_time,
-            kind=Kind(plan.kind),
+            kind=GhostKind(plan.kind),
             adopted=True,
             parent=self._kernel.parent_of(member.pid),
             # A placeholder's parent hears of the process from its home, if that is another node.
-            below=body.now.home if body and plan.kind == Kind.PLACEHOLDER else 0,
+            below=body.now.home if body and plan.kind == GhostKind.PLACEHOLDER else 0,
             dropped=frozenset(child.pid for child in member.children if child.pid in along),
-            users=Users(ended=not plan.kept and plan.kind != Kind.GHOST),
+            users=Users(ended=not plan.kept and plan.kind != GhostKind.GHOST),
             contact=Contact.EXPECTED,
         )
 
-    def _make_verdict(self, departure: Departure, member: Leaver) -> Answer:
+    def _make_verdict(self, departure: Departure, member: Leaver) -> PluginAnswer:
         if not member.plan.kind:
-            return Answer(Verdict.KILL)
+            return PluginAnswer(Verdict.KILL)
         pending = self._criu.list_pending(departure.directory)
         return make_ghost(departure.target, member.plan.kept, pending)
 
@@ -353,7 +353,9 @@ class Handover:
 
     async def _commit(self, departure: Departure) -> None:
         killed = [one.body for one in departure.members if one.body and not one.plan.kind]
-        await self._bodies.wait_for(lambda: all(one.now.phase is not Phase.LEFT for one in killed))
+        await self._bodies.wait_for(
+            lambda: all(one.now.phase is not BodyPhase.LEFT for one in killed)
+        )
         for member in departure.members:
             refuse_descriptors(member.pid, member.plan.halves)
             self._family.leave(member.pid)
@@ -361,15 +363,15 @@ class Handover:
         self._kernel.hit("departure-done", departure.dump.criu.pid)
         # The connections must follow before the process can move again or come back.
         await self._connections.follow(departure.move, departure.target)
-        departure.reach(Stage.CONTINUES)
+        departure.reach(DepartureStage.CONTINUES)
         await self._rpc.tell(departure.target, messages.EndArrival(departure.move, continues=True))
         await self._connections.open_ports(departure.move, departure.target)
 
     async def _await_done(self, departure: Departure) -> int:
         """Return 0 when at most a ghost is left of each member here, or an errno."""
         dump = departure.dump
-        await wait_first([dump.wait(dumps.Stage.DONE), dump.criu.ended.wait()])
-        if dump.stage >= dumps.Stage.DONE and (departure.is_reversible or not dump.failure):
+        await wait_first([dump.wait(dumps.DumpStage.DONE), dump.criu.ended.wait()])
+        if dump.stage >= dumps.DumpStage.DONE and (departure.is_reversible or not dump.failure):
             return dump.failure
         fate = dump.fate
         logger.warning("move %s: CRIU has failed, the process %s", departure.move, fate.value)

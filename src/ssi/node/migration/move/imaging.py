@@ -18,9 +18,9 @@ from ssi.node.base import processes
 from ssi.node.base.surviving import surviving
 from ssi.node.cluster.ics import landing
 from ssi.node.migration.criu import cpu, criu, rewrite, watched
-from ssi.node.migration.criu.clocks import Clocks
+from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.criu.criu import TransferMode
-from ssi.node.migration.criu.images import Fields, Image
+from ssi.node.migration.criu.images import CriuImage, Fields
 from ssi.node.migration.criu.watched import Watched
 from ssi.node.migration.files import locks, unlinked
 from ssi.node.migration.memory import capacity, pagers, transfer
@@ -102,7 +102,7 @@ class Criu:
     def remove_directory(self, directory: Path) -> None:
         shutil.rmtree(directory, ignore_errors=True)
 
-    async def prepare_images(self, pid: int, directory: Path, mode: TransferMode) -> Clocks:
+    async def prepare_images(self, pid: int, directory: Path, mode: TransferMode) -> ClockReadings:
         """Rewrite the images of a held process for another node; return the process's clocks."""
         clocks = await asyncio.to_thread(rewrite.free_process, pid, directory)
         if mode == TransferMode.LATER:
@@ -118,7 +118,7 @@ class Criu:
 
     def was_stopped(self, pid: int, directory: Path) -> bool:
         """Return whether CRIU has found the process stopped, and so will leave it stopped."""
-        (core,) = Image(directory / f"core-{pid}.img").entries
+        (core,) = CriuImage(directory / f"core-{pid}.img").entries
         return Fields(core.text(_TASK)).number(_STATE) == _STOPPED
 
     # -- the way to the target ---------------------------------------------------------------------

@@ -19,20 +19,20 @@ from ssi.node.process.jobcontrol import group_of, list_people, parent_of, sessio
 from ssi.node.process.location import Locator
 
 
-class Kind(enum.StrEnum):
+class SetKind(enum.StrEnum):
     """The kind of a set of processes."""
 
     GROUP = "process group"
     SESSION = "session"
 
 
-_NUMBER_OF = {Kind.GROUP: group_of, Kind.SESSION: session_of}
+_NUMBER_OF = {SetKind.GROUP: group_of, SetKind.SESSION: session_of}
 
 
 class ListMembers(Request[Mapping[Pid, Natural]], kind="members"):
     """Name the processes of a group or a session that run here, each with its parent."""
 
-    of: Kind
+    of: SetKind
     number: Pid
 
 
@@ -51,7 +51,7 @@ def put_in_order(parents: Mapping[int, int], leader: int) -> list[int]:
     return sorted(parents, key=lambda pid: (pid != leader, depth(pid), pid))
 
 
-class Members:
+class SetMembers:
     """Finds the processes of a group or session on all nodes, and reports the local processes."""
 
     def __init__(self, cluster: Cluster, rpc: Rpc, locator: Locator, ics: Ics) -> None:
@@ -60,7 +60,7 @@ class Members:
         self._locator = locator
         ics.serve(ListMembers.answered_by(self._answer))
 
-    async def find(self, kind: Kind, number: int) -> list[int]:
+    async def find(self, kind: SetKind, number: int) -> list[int]:
         """Return the PIDs of a group's or a session's processes, in the order to move them."""
         state = await self._cluster.wait_known()
         request, nodes = ListMembers(kind, number), sorted(state.view.alive)

@@ -103,7 +103,7 @@ class TargetStep(enum.Enum):
     OVER = enum.auto()
 
 
-class Outcome(enum.Enum):
+class TargetOutcome(enum.Enum):
     """The result of a target's step."""
 
     YES = enum.auto()
@@ -114,23 +114,23 @@ class Outcome(enum.Enum):
     """The source, or the ghost, is dead."""
 
 
-def combine(outcomes: Collection[Outcome]) -> Outcome:
+def combine(outcomes: Collection[TargetOutcome]) -> TargetOutcome:
     """Return what the ghosts of a move's processes say together: one refusal counts for all."""
-    if Outcome.NO in outcomes:
-        return Outcome.NO
-    return Outcome.YES if Outcome.YES in outcomes else Outcome.NOBODY
+    if TargetOutcome.NO in outcomes:
+        return TargetOutcome.NO
+    return TargetOutcome.YES if TargetOutcome.YES in outcomes else TargetOutcome.NOBODY
 
 
-def step_target(present: TargetStep, outcome: Outcome) -> TargetStep:
+def step_target(present: TargetStep, outcome: TargetOutcome) -> TargetStep:
     """Return the target's next step."""
     match present, outcome:
-        case TargetStep.RESTORE, Outcome.YES:
+        case TargetStep.RESTORE, TargetOutcome.YES:
             return TargetStep.AWAIT
-        case TargetStep.AWAIT | TargetStep.AWAIT_AGAIN, Outcome.NOBODY:
+        case TargetStep.AWAIT | TargetStep.AWAIT_AGAIN, TargetOutcome.NOBODY:
             return TargetStep.CLAIM
-        case TargetStep.AWAIT_AGAIN, Outcome.UNKNOWN:
+        case TargetStep.AWAIT_AGAIN, TargetOutcome.UNKNOWN:
             return TargetStep.CHECK
-        case (_, Outcome.YES) | (TargetStep.CLAIM, Outcome.NOBODY):
+        case (_, TargetOutcome.YES) | (TargetStep.CLAIM, TargetOutcome.NOBODY):
             # Without source and ghost, no parent sees a death, and only this copy is left.
             return TargetStep.CONTINUE
     return TargetStep.KILL

@@ -14,7 +14,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.migration.move import messages
 from ssi.node.migration.move.arrival import Arrival, Newcomer
-from ssi.node.migration.move.protocol import Outcome, TargetStep, combine, step_target
+from ssi.node.migration.move.protocol import TargetOutcome, TargetStep, combine, step_target
 from ssi.node.process.messages import BodyChanged, FindBody
 from ssi.node.process.recovery import Recovered, Recovery
 
@@ -50,7 +50,7 @@ class Reception:
         self._tasks.spawn(self._run(arrival))
 
     async def _run(self, arrival: Arrival) -> None:
-        actions: dict[TargetStep, Callable[[Arrival], Awaitable[Outcome]]] = {
+        actions: dict[TargetStep, Callable[[Arrival], Awaitable[TargetOutcome]]] = {
             TargetStep.RESTORE: self._try_restore,
             TargetStep.AWAIT: Arrival.wait_verdict,
             TargetStep.AWAIT_AGAIN: Arrival.wait_verdict,
@@ -71,40 +71,40 @@ class Reception:
             del self.all[arrival.move]
             arrival.enter(TargetStep.OVER)
 
-    async def _try_restore(self, arrival: Arrival) -> Outcome:
+    async def _try_restore(self, arrival: Arrival) -> TargetOutcome:
         try:
             await self._restore(arrival)
         except Exception as error:
             arrival.failure = error
-            return Outcome.NO
-        return Outcome.YES
+            return TargetOutcome.NO
+        return TargetOutcome.YES
 
     async def _ask_source(self, arrival: Arrival) -> None:
         request = messages.AwaitVerdict(arrival.move)
         try:
             has_left = await self._rpc.ask(arrival.source, request, timeout_s=FOREVER_S)
         except NodeLost:
-            arrival.on_verdict(Outcome.NOBODY)
+            arrival.on_verdict(TargetOutcome.NOBODY)
         else:
-            arrival.on_verdict(Outcome.YES if has_left else Outcome.UNKNOWN)
+            arrival.on_verdict(TargetOutcome.YES if has_left else TargetOutcome.UNKNOWN)
 
     async def _report_killed(self, arrival: Arrival) -> None:
         """End the ghosts that name this node although another does not; the others ignore this."""
         for body in arrival.bodies:
             await self._rpc.tell(body.now.home, BodyChanged(body.now.id, signal.SIGKILL, False))
 
-    async def _ask_ghosts(self, arrival: Arrival, dead: int) -> Outcome:
+    async def _ask_ghosts(self, arrival: Arrival, dead: int) -> TargetOutcome:
         return combine([await self._ask_ghost(arrival, one, dead) for one in arrival.members])
 
-    async def _ask_ghost(self, arrival: Arrival, member: Newcomer, dead: int) -> Outcome:
+    async def _ask_ghost(self, arrival: Arrival, member: Newcomer, dead: int) -> TargetOutcome:
         spec = member.spec
         if not member.body or spec.home == arrival.source:
-            return Outcome.NOBODY
+            return TargetOutcome.NOBODY
         try:
             node = await self._rpc.ask(spec.home, FindBody(spec.ghost, dead))
         except NodeLost:
-            return Outcome.NOBODY
-        return Outcome.YES if node == self._rpc.node else Outcome.NO
+            return TargetOutcome.NOBODY
+        return TargetOutcome.YES if node == self._rpc.node else TargetOutcome.NO
 
     async def _answer_ready(self, request: messages.AwaitReady, _: Call) -> messages.Readiness:
         if arrival := self.all.get(request.move):
@@ -113,5 +113,5 @@ class Reception:
 
     async def _answer_end(self, request: messages.EndArrival, _: Call) -> None:
         if arrival := self.all.get(request.move):
-            arrival.on_verdict(Outcome.YES if request.continues else Outcome.NO)
+            arrival.on_verdict(TargetOutcome.YES if request.continues else TargetOutcome.NO)
             await arrival.wait_over()

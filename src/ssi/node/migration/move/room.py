@@ -12,7 +12,7 @@ from pathlib import Path
 from ssi.node.base.processes import is_ending
 from ssi.node.base.smallfiles import read_text
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.criu.images import Image
+from ssi.node.migration.criu.images import CriuImage
 from ssi.node.migration.criu.rewrite import list_threads
 
 _MAPPINGS = 14
@@ -34,5 +34,5 @@ def check_room(pid: int, directory: Path) -> None:
             raise CannotMove(f"the ID of its thread {thread} is taken there", number=errno.EEXIST)
     present = int(read_text("/proc/loadavg").split()[3].partition("/")[2])
     _check_limit("kernel.threads-max", present + len(threads) + SPARE_THREADS)
-    (memory,) = Image(directory / f"mm-{pid}.img").entries
+    (memory,) = CriuImage(directory / f"mm-{pid}.img").entries
     _check_limit("vm.max_map_count", len(memory.texts(_MAPPINGS)) + SPARE_MAPPINGS)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid
 from ssi.node.base.usage import Usage
-from ssi.node.migration.criu.clocks import Clocks
+from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.files.locks import Lock
 from ssi.node.objects.connections.moving import NONE, Moving
 from ssi.node.process.descriptors import Descriptor
@@ -17,7 +17,7 @@ from ssi.node.process.lifecycle.ghost import Ghost
 from ssi.node.process.pipes import Pipe
 
 
-class File(Record):
+class RemoteFile(Record):
     """The object to which a descriptor of the remote device is to lead."""
 
     entry: Natural
@@ -60,13 +60,13 @@ class Spec(Record):
     """The node whose /dev the process uses."""
     pinned: bool
     """The process may not move again."""
-    files: Sequence[File]
+    files: Sequence[RemoteFile]
     children: Sequence[Child]
     locks: Sequence[Lock]
     """The file locks of the process."""
     left: Sequence[Natural]
     """Descriptors of the target's ghost or remnant that other processes on the source use."""
-    clocks: Clocks
+    clocks: ClockReadings
     sockets: Moving = NONE
     """The TCP and UDP sockets."""
     usage: tuple[Usage, Usage] = ((), ())

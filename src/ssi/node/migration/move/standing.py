@@ -16,15 +16,15 @@ from collections.abc import AsyncIterator, Collection
 from ssi.common.errors import SsiError
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.migration.criu import criu
-from ssi.node.migration.criu.barrier import Answer, Question, Verdict, make_criu, make_ghost
+from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict, make_criu, make_ghost
 from ssi.node.migration.criu.watched import Watched, wait_first
-from ssi.node.migration.move.arrival import Arrival, Stage, Stood
+from ssi.node.migration.move.arrival import Arrival, ArrivalStage, Stood
 from ssi.node.migration.move.equipment import Equipment
-from ssi.node.migration.move.spec import File
+from ssi.node.migration.move.spec import RemoteFile
 from ssi.node.objects.relay.saved import pass_descriptors
 from ssi.node.process.lifecycle import ghost as life
-from ssi.node.process.lifecycle.body import Phase, on_drop
-from ssi.node.process.lifecycle.ghost import Ghost, Kind
+from ssi.node.process.lifecycle.body import BodyPhase, on_drop
+from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.location import Locator
 from ssi.node.userland.launcher import STAYS
@@ -33,7 +33,7 @@ CHILD_SIGNAL = 1 << (signal.SIGCHLD - 1)
 BACK_S = 3.0
 
 
-class Standing:
+class InPlaceRestores:
     """The ghosts and stand-ins of this node that become arriving processes."""
 
     def __init__(self, locator: Locator, equipment: Equipment) -> None:
@@ -47,7 +47,7 @@ class Standing:
 
     def list_starting(self, pid: int) -> list[int]:
         """Return the PIDs of the commands that the stand-in of `pid` is starting."""
-        starting = (body for body in self._bodies if body.phase is Phase.STARTING)
+        starting = (body for body in self._bodies if body.phase is BodyPhase.STARTING)
         return [body.pid for body in starting if body.parent == pid]
 
     @contextlib.asynccontextmanager
@@ -76,7 +76,7 @@ class Standing:
     async def restore(self, arrival: Arrival, ghost: Cell[Ghost]) -> None:
         """Turn a ghost into the held process, or back on failure; raises CannotMove."""
         spec = arrival.spec
-        if ghost.now.kind == Kind.GHOST and ghost.now.id != spec.ghost:
+        if ghost.now.kind == GhostKind.GHOST and ghost.now.id != spec.ghost:
             raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
         try:
             lost = self._criu.find_lost(ghost.now.pid)
@@ -98,7 +98,7 @@ class Standing:
             if not ghost.now.held:
                 _duplicate(stood, spec.files, ghost, stander)
             arrival.give_up()
-            if ghost.now.kind != Kind.GHOST:
+            if ghost.now.kind != GhostKind.GHOST:
                 arrival.first.body = self._bodies.expect_in_place(
                     arrival.first.make_body(self._bodies), ghost.now.pid
                 )
@@ -110,7 +110,7 @@ class Standing:
             await arrival.wait_ready(stander.ended.wait(), self._locks)
         except (OSError, SsiError) as error:
             await _await_failure(arrival, stander)
-            if arrival.stage == Stage.BACK:
+            if arrival.stage == ArrivalStage.BACK:
                 await wait_first([self._wait_back(was, stopped=was_stopped), stander.ended.wait()])
             elif arrival.given_up:
                 # The parent must see the process end.
@@ -123,23 +123,23 @@ class Standing:
     async def _wait_back(self, ghost: Cell[Ghost], *, stopped: bool) -> None:
         """Wait until the process is a ghost again; stop the ghost if `stopped`."""
         await self._ghosts.wait_for(lambda: ghost.now.is_settled)
-        if stopped and ghost.now.kind is not Kind.REMNANT:  # nothing would continue a remnant
+        if stopped and ghost.now.kind is not GhostKind.REMNANT:  # nothing would continue a remnant
             await self._ghosts.stop_again(ghost)
 
-    async def on_question(self, arrival: Arrival, question: Question, number: int) -> Answer:
+    async def on_question(self, arrival: Arrival, question: Question, number: int) -> PluginAnswer:
         """Answer a ghost or stand-in that is to become the process, or has failed to."""
         stood = arrival.stood
         if question == Question.HOME and stood:
             # A restore that failed before the fork's report would leave the fork behind.
             await stood.called.wait()
             return make_criu(arrival.program, arrival.directory)
-        if question == Question.BACK and stood and arrival.stage < Stage.CONTINUES:
+        if question == Question.BACK and stood and arrival.stage < ArrivalStage.CONTINUES:
             return await self._give_back(arrival, stood)
         if question == Question.KEPT and stood and number in stood.kept:
-            return Answer(Verdict.CONTINUE, os.dup(stood.kept[number]))
-        return Answer(Verdict.REFUSED)
+            return PluginAnswer(Verdict.CONTINUE, os.dup(stood.kept[number]))
+        return PluginAnswer(Verdict.REFUSED)
 
-    async def _give_back(self, arrival: Arrival, stood: Stood) -> Answer:
+    async def _give_back(self, arrival: Arrival, stood: Stood) -> PluginAnswer:
         """Return the answer that turns an unrestored process back into its ghost or stand-in."""
         self._pagers.kill(arrival.move)
         ghost = stood.ghost
@@ -152,7 +152,7 @@ class Standing:
             assert stood.stand_in
             listener = self._bodies.give_back(stood.stand_in)
             arrival.take_back()
-            return Answer(Verdict.STAND_IN, listener)
+            return PluginAnswer(Verdict.STAND_IN, listener)
         arrival.take_back()
         for file in arrival.spec.files:
             if file.relay and stood.has(file):
@@ -197,7 +197,7 @@ class Standing:
             await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
         except (OSError, SsiError) as error:
             await _await_failure(arrival, stander)
-            if arrival.stage == Stage.BACK and (again := stand_ins.get(stand_in.now.id)):
+            if arrival.stage == ArrivalStage.BACK and (again := stand_ins.get(stand_in.now.id)):
                 await stand_ins.wait_for(lambda: again.now.is_settled)
             raise criu.CannotMove(f"the process cannot be restored: {error}") from error
         finally:
@@ -210,10 +210,14 @@ async def _await_failure(arrival: Arrival, stander: Watched) -> None:
     The process may treat that end like any other failure.
     """
     if arrival.restorer and arrival.restorer.ended.is_set():
-        await wait_at_most(BACK_S, wait_first([arrival.wait(Stage.BACK), stander.ended.wait()]))
+        await wait_at_most(
+            BACK_S, wait_first([arrival.wait(ArrivalStage.BACK), stander.ended.wait()])
+        )
 
 
-def _duplicate(stood: Stood, files: Collection[File], ghost: Cell[Ghost], stander: Watched) -> None:
+def _duplicate(
+    stood: Stood, files: Collection[RemoteFile], ghost: Cell[Ghost], stander: Watched
+) -> None:
     """Duplicate the ghost's descriptors that this or other processes use; raises OSError."""
     wanted = {one.fd for one in files if one.is_of(ghost.now)}
     for fd in wanted | ghost.now.users.kept:

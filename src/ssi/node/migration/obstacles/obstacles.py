@@ -327,7 +327,7 @@ def _find_traced(pid: int) -> Iterator[int]:
 def _find_descriptors(pid: int, *, to_leave: bool) -> Iterator[str]:
     targets = dict(list_open(pid))
     own = {_number(target) for target in targets.values() if target.startswith("socket:")}
-    ends: dict[int, sockets.Socket] = {}
+    ends: dict[int, sockets.UnixSocketInfo] = {}
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
             if what := _describe(Path(f"/proc/{pid}/fd/{fd}"), target, own, to_leave=to_leave):
@@ -343,7 +343,9 @@ def _number(target: str) -> int:
     return int(target.partition("[")[2].rstrip("]"))
 
 
-def _find_in_pairs(pid: int, ends: Mapping[int, sockets.Socket], own: set[int]) -> Iterator[str]:
+def _find_in_pairs(
+    pid: int, ends: Mapping[int, sockets.UnixSocketInfo], own: set[int]
+) -> Iterator[str]:
     """Yield the obstacles among a leaving process's ends of socket pairs, given by descriptor."""
     for fd, others in find_sharers(pid, ends).items():
         # The socket's data would go to the moved process, even if another process waits to read.

@@ -79,7 +79,7 @@ def _describe_unix(inode: int, own: Collection[int], *, to_leave: bool) -> str:
     return ""
 
 
-class Socket(Value):
+class UnixSocketInfo(Value):
     """The kernel's description of a Unix socket; all zero for a socket that is gone."""
 
     kind: int = 0
@@ -123,14 +123,14 @@ def name_owner(inodes: Collection[int]) -> str:
     return "a process of another node"
 
 
-def ask_unix(inode: int) -> Socket:
+def ask_unix(inode: int) -> UnixSocketInfo:
     """Return the kernel's description of the Unix socket with `inode`."""
     for one in list_reports(_SHOW, inode):
         more = one.attributes
         peer, unread = (
             int.from_bytes(more[key][:4], "little") for key in (_UNIX_DIAG_PEER, _UNIX_DIAG_RQLEN)
         )
-        return Socket(
+        return UnixSocketInfo(
             one.kind,
             one.state,
             peer,
@@ -139,7 +139,7 @@ def ask_unix(inode: int) -> Socket:
             halves=int.from_bytes(more[_UNIX_DIAG_SHUTDOWN], "little"),
             unread=unread,
         )
-    return Socket()
+    return UnixSocketInfo()
 
 
 def _read_name(data: bytes) -> str:

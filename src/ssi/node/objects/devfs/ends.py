@@ -9,12 +9,12 @@ import errno
 import os
 
 from ssi.node.base.caller import read_caller
-from ssi.node.base.fuse import Op, Request
+from ssi.node.base.fuse import FuseRequest, Op
 from ssi.node.base.fusechannel import answer_by
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.objects.devfs import streams
 from ssi.node.objects.devfs.inodes import Inodes
-from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
+from ssi.node.porter.frames import Flag, Frame, ObjectKind, ObjectOperation, Type
 from ssi.node.porter.opened import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter
 from ssi.node.process.device import OPEN, RELEASE
@@ -35,19 +35,19 @@ class DeviceEnds(FarEnds[DeviceEnd]):
     """The foreign devices that this node has open (image/kernel/patches/cuse-foreign.patch)."""
 
     def __init__(self, inodes: Inodes, porter: Porter, rpc: Rpc) -> None:
-        super().__init__(Kind.DEVICE, DeviceEnd, porter, rpc)
+        super().__init__(ObjectKind.DEVICE, DeviceEnd, porter, rpc)
         self._inodes = inodes
         self.answer = answer_by({Op.OPEN: self._open, Op.RELEASE: self._release})
 
-    async def _open(self, request: Request) -> bytes:
+    async def _open(self, request: FuseRequest) -> bytes:
         end = self._find_opened(request.number) or await self._open_there(request)
         return self._pack_opened(end, FOPEN_STREAM if end.streams else 0)
 
-    async def _open_there(self, request: Request) -> DeviceEnd:
+    async def _open_there(self, request: FuseRequest) -> DeviceEnd:
         flags, _ = OPEN.unpack_from(request.payload)
         # The kernel may still know the name of a device whose node is gone.
         lost = errno.ENOENT
-        call = Frame(Type.CALL, Kind.DEVICE, Operation.OPEN, Flag.KEPT)
+        call = Frame(Type.CALL, ObjectKind.DEVICE, ObjectOperation.OPEN, Flag.KEPT)
         if streams.is_stream(request.node):
             streams.check_opener(request.pid)
             lost = errno.EIO
@@ -72,12 +72,12 @@ class DeviceEnds(FarEnds[DeviceEnd]):
     async def cancel(self, number: int) -> None:
         """Cancel a pending open."""
         if owner := self._opening.get(number):
-            self._porter.cancel_there(owner, Kind.DEVICE, number)
+            self._porter.cancel_there(owner, ObjectKind.DEVICE, number)
 
-    async def _release(self, request: Request) -> bytes:
+    async def _release(self, request: FuseRequest) -> bytes:
         """Close the device after its last descriptor, and wait for the close."""
         handle, _, _, _ = RELEASE.unpack_from(request.payload)
         if end := self._find(handle):
-            await self._porter.close(end.home.owner, Kind.DEVICE, end.end)
+            await self._porter.close(end.home.owner, ObjectKind.DEVICE, end.end)
             self._forget(end)
         return b""

@@ -14,7 +14,7 @@ import stat
 from pathlib import Path
 
 from ssi.node.base import fuse
-from ssi.node.base.fuse import Attributes, Entry
+from ssi.node.base.fuse import Attributes, FuseEntry
 
 NUMBER_BITS = 48
 MAX_STREAM = 2**NUMBER_BITS - 1
@@ -27,7 +27,7 @@ _PERMISSIONS = stat.S_IRUSR | stat.S_IWUSR
 _NAME = re.compile(r"\.stream([1-9]\d{0,2})-([0-9a-f]{1,12})-([0-7]{1,6})-([0-9a-f]{1,8})")
 
 
-def look_up(name: str) -> Entry | None:
+def look_up(name: str) -> FuseEntry | None:
     """Return the entry for a stream's name; None for any other name."""
     match = _NAME.fullmatch(name)
     if match is None or not 0 < int(match[1]) <= _NODE_MASK:
@@ -37,7 +37,7 @@ def look_up(name: str) -> Entry | None:
         return None
     place = _PLACE | int(match[1]) << NUMBER_BITS | int(match[2], 16)
     attributes = Attributes(place, mode, flags=fuse.FOREIGN, rdev=int(match[4], 16), links=0)
-    return Entry(attributes, 0.0, NAMED_S)
+    return FuseEntry(attributes, 0.0, NAMED_S)
 
 
 def is_stream(place: int) -> bool:

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError, TimedOut
 from ssi.node.base import fuse
-from ssi.node.base.fuse import Attributes, Entry, Op, Request
+from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
 from ssi.node.base.fusechannel import Readings, answer_by
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
@@ -116,7 +116,7 @@ class DeviceTree:
             raise OSError(found.error, os.strerror(found.error))
         return found.info, entries
 
-    def _entry(self, node: int, path: str, info: FileInfo) -> Entry:
+    def _entry(self, node: int, path: str, info: FileInfo) -> FuseEntry:
         number = self._inodes.number_of(node, path)
         device = stat.S_ISCHR(info.mode) or stat.S_ISBLK(info.mode)
         attributes = Attributes(
@@ -130,15 +130,15 @@ class DeviceTree:
             encode_device(info.rdev),
             info.links,
         )
-        return Entry(attributes, SHORT_S, SHORT_S)
+        return FuseEntry(attributes, SHORT_S, SHORT_S)
 
-    def _node_entry(self, node: int) -> Entry:
+    def _node_entry(self, node: int) -> FuseEntry:
         here = node == self._rpc.node
         number = self._inodes.number_of(node, "")
         attributes = Attributes(number, DIRECTORY, flags=fuse.ELSEWHERE if here else 0, links=2)
-        return Entry(attributes, SHORT_S, SHORT_S)
+        return FuseEntry(attributes, SHORT_S, SHORT_S)
 
-    async def _find_entry(self, node: int, path: str) -> Entry:
+    async def _find_entry(self, node: int, path: str) -> FuseEntry:
         if node < 0:
             return await self._find_home_entry(-node, path)
         if not path:
@@ -146,7 +146,7 @@ class DeviceTree:
         info, _ = await self._ask(node, path)
         return self._entry(node, path, info)
 
-    async def _look_up(self, request: Request) -> bytes:
+    async def _look_up(self, request: FuseRequest) -> bytes:
         name = request.name
         if request.node != fuse.ROOT:
             node, above = self._inodes.find(request.node)
@@ -160,7 +160,7 @@ class DeviceTree:
             raise FileNotFoundError(errno.ENOENT, name)
         return self._node_entry(int(match[1])).pack()
 
-    async def _stat(self, request: Request) -> bytes:
+    async def _stat(self, request: FuseRequest) -> bytes:
         if request.node == fuse.ROOT:
             links = 2 + len(self._rpc.alive)
             return fuse.pack_attributes(Attributes(fuse.ROOT, DIRECTORY, links=links), SHORT_S)
@@ -169,7 +169,7 @@ class DeviceTree:
         entry = await self._find_entry(*self._inodes.find(request.node))
         return fuse.pack_attributes(entry.attributes, entry.attributes_s)
 
-    async def _read_link(self, request: Request) -> bytes:
+    async def _read_link(self, request: FuseRequest) -> bytes:
         info, _ = await self._ask(*self._inodes.find(request.node))
         if not info.target:
             raise OSError(errno.EINVAL, "no link")
@@ -184,7 +184,7 @@ class DeviceTree:
             return name == "ptmx" or terminal_node(name) == self._rpc.node
         return not above and path != TERMINALS and (home == self._rpc.node or path in OWN)
 
-    def _home_entry(self, home: int, path: str, info: FileInfo) -> Entry:
+    def _home_entry(self, home: int, path: str, info: FileInfo) -> FuseEntry:
         """Return the entry for a foreign file."""
         if not stat.S_ISDIR(info.mode):
             return self._entry(home, path, info)
@@ -193,9 +193,9 @@ class DeviceTree:
         attributes = Attributes(number, info.mode, 0, info.uid, info.gid, info.mtime_ns, links=2)
         # Each path walk checks the directory's mode, which must not need ssid for /dev/null.
         valid_s = LONG_S if info is _DIRECTORY else SHORT_S
-        return Entry(attributes, valid_s, valid_s)
+        return FuseEntry(attributes, valid_s, valid_s)
 
-    def _own_entry(self, home: int, path: str, status: os.stat_result) -> Entry:
+    def _own_entry(self, home: int, path: str, status: os.stat_result) -> FuseEntry:
         number = self._inodes.number_of(-home, path)
         flags = fuse.COVERED | (fuse.TERMINAL if path == TTY else 0)
         attributes = Attributes(
@@ -208,9 +208,9 @@ class DeviceTree:
             rdev=encode_device(status.st_rdev),
             links=status.st_nlink,
         )
-        return Entry(attributes, LONG_S, LONG_S)
+        return FuseEntry(attributes, LONG_S, LONG_S)
 
-    async def _find_home_entry(self, home: int, path: str) -> Entry:
+    async def _find_home_entry(self, home: int, path: str) -> FuseEntry:
         """Return the entry for a name in the /dev of visitors from `home`."""
         if path in {"", TERMINALS}:
             return self._home_entry(home, path, _DIRECTORY)
@@ -224,7 +224,9 @@ class DeviceTree:
         info, _ = await self._ask(node, path)
         return self._home_entry(node, path, info)
 
-    async def _list_home(self, request: Request, home: int, path: str) -> list[tuple[str, Entry]]:
+    async def _list_home(
+        self, request: FuseRequest, home: int, path: str
+    ) -> list[tuple[str, FuseEntry]]:
         def below(name: str) -> str:
             return f"{path}/{name}".lstrip("/")
 
@@ -255,7 +257,7 @@ class DeviceTree:
 
     # -- directories -----------------------------------------------------------------------------
 
-    async def _list(self, request: Request) -> bytes:
+    async def _list(self, request: FuseRequest) -> bytes:
         if request.node == fuse.ROOT:
             nodes = sorted(self._rpc.alive)
             parts = [(f"node{node}", self._node_entry(node)) for node in nodes]
@@ -270,7 +272,7 @@ class DeviceTree:
         ]
         return fuse.pack_listing(parts, request)
 
-    async def _read_directory(self, request: Request, node: int, path: str) -> list[FileInfo]:
+    async def _read_directory(self, request: FuseRequest, node: int, path: str) -> list[FileInfo]:
         _, infos = await self._listings.find(request, lambda: self._ask(node, path, inside=True))
         return infos
 

@@ -9,7 +9,7 @@ import dataclasses
 import errno
 
 from ssi.common.errors import SsiError
-from ssi.node.base.fuse import Op, Request
+from ssi.node.base.fuse import FuseRequest, Op
 from ssi.node.base.fusechannel import answer_by
 from ssi.node.base.surviving import surviving
 from ssi.node.base.tasks import Tasks
@@ -20,7 +20,7 @@ from ssi.node.cluster.state.objects import Home, Table, check_name
 from ssi.node.cluster.state.state import State
 from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.objects.fifo.pipes import AttachEnds, CancelOpen, ListEnds, OpenFifo
-from ssi.node.porter.frames import Kind, RouteFlag
+from ssi.node.porter.frames import ObjectKind, RouteFlag
 from ssi.node.porter.opened import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter
 from ssi.node.process.device import OPEN, OPENED_HERE, RELEASE
@@ -43,7 +43,7 @@ class FifoEnds(FarEnds[FifoEnd]):
     """This node's ends of foreign FIFOs (image/kernel/patches/cuse-foreign.patch)."""
 
     def __init__(self, homes: FifoHomes, porter: Porter, rpc: Rpc, ics: Ics) -> None:
-        super().__init__(Kind.FIFO, FifoEnd, porter, rpc, RouteFlag.MOVES)
+        super().__init__(ObjectKind.FIFO, FifoEnd, porter, rpc, RouteFlag.MOVES)
         self._homes = homes
         self._tasks = Tasks()
         self.answer = answer_by({Op.OPEN: self._open, Op.RELEASE: self._release})
@@ -53,7 +53,7 @@ class FifoEnds(FarEnds[FifoEnd]):
 
     # -- opening and closing ---------------------------------------------------------------------
 
-    async def _open(self, request: Request) -> bytes:
+    async def _open(self, request: FuseRequest) -> bytes:
         flags, _ = OPEN.unpack_from(request.payload)
         number, name = request.number, read_name(request.payload[OPEN.size :])
         if end := self._find_opened(number):
@@ -83,7 +83,7 @@ class FifoEnds(FarEnds[FifoEnd]):
             with contextlib.suppress(SsiError):
                 await self._rpc.insist(node, CancelOpen(number))
 
-    async def _release(self, request: Request) -> bytes:
+    async def _release(self, request: FuseRequest) -> bytes:
         """Close an end after its last descriptor, and wait for the close.
 
         Without a handle, the kernel has freed its own pipe, which served `opens` opens.
@@ -93,7 +93,7 @@ class FifoEnds(FarEnds[FifoEnd]):
             self._homes.leave(read_name(request.payload[RELEASE.size :]), request.number, opens)
         elif end := self._find(handle):
             end.closing = True
-            await self._porter.close(end.home.owner, Kind.FIFO, end.end)
+            await self._porter.close(end.home.owner, ObjectKind.FIFO, end.end)
             self._forget(end)
         return b""
 

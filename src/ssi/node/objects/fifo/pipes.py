@@ -17,7 +17,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Table, check_name
 from ssi.node.objects.fifo.homes import FifoHomes
-from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
+from ssi.node.porter.frames import Flag, Frame, ObjectKind, ObjectOperation, Type
 from ssi.node.porter.opened import Opened, RequestNumber
 from ssi.node.porter.porter import LOST, Porter
 from ssi.node.userland.rootfiles import pack_name, read_name
@@ -75,7 +75,7 @@ class Pipes:
         self._gathering: set[str] = set()
         self._tasks = Tasks()
         homes.is_used = self._is_used
-        porter.on_close[Kind.FIFO] = lambda end: homes.release_later(read_name(end.about))
+        porter.on_close[ObjectKind.FIFO] = lambda end: homes.release_later(read_name(end.about))
         ics.serve(
             OpenFifo.answered_by(self._answer_open), CancelOpen.answered_by(self._answer_cancel)
         )
@@ -85,7 +85,8 @@ class Pipes:
             return True
         packed = pack_name(name)
         return any(
-            end.kind is Kind.FIFO and end.about == packed for end in self._porter.ends.values()
+            end.kind is ObjectKind.FIFO and end.about == packed
+            for end in self._porter.ends.values()
         )
 
     # -- requests of other nodes -----------------------------------------------------------------
@@ -93,7 +94,12 @@ class Pipes:
     async def _open(self, node: int, number: int, name: str, flags: int, how: int = 0) -> Frame:
         """Open an end for a node; the result is the end's number, or a negative errno."""
         call = Frame(
-            Type.CALL, Kind.FIFO, Operation.OPEN, how, value=flags & FLAGS, data=pack_name(name)
+            Type.CALL,
+            ObjectKind.FIFO,
+            ObjectOperation.OPEN,
+            how,
+            value=flags & FLAGS,
+            data=pack_name(name),
         )
         return await self._porter.do(self._porter.owner(node), number, call)
 
@@ -114,7 +120,7 @@ class Pipes:
 
     async def _answer_cancel(self, request: CancelOpen, call: Call) -> None:
         await self._porter.wait_ready()
-        self._porter.cancel(self._porter.owner(call.node), Kind.FIFO, request.number)
+        self._porter.cancel(self._porter.owner(call.node), ObjectKind.FIFO, request.number)
 
     # -- deaths ----------------------------------------------------------------------------------
 
@@ -131,7 +137,7 @@ class Pipes:
             opened = {node: await self._open_for(node, name) for node in nodes}
             for node, ends in opened.items():
                 for end in await self._rpc.ask_or(node, AttachEnds(self._homes.own.boot, ends), []):
-                    await self._porter.close_for(self._porter.owner(node), Kind.FIFO, end)
+                    await self._porter.close_for(self._porter.owner(node), ObjectKind.FIFO, end)
             await self._homes.settle(name)
         finally:
             self._gathering.discard(name)

@@ -10,7 +10,7 @@ from ssi.node.cluster.state.state import State
 from ssi.node.objects.fifo.ends import FifoEnds
 from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.objects.fifo.pipes import Pipes
-from ssi.node.porter.frames import Kind
+from ssi.node.porter.frames import ObjectKind
 from ssi.node.porter.porter import Porter
 from ssi.node.process.device import Device
 
@@ -25,7 +25,7 @@ class Fifos:
         self._porter = porter
         self._ends = FifoEnds(self._homes, porter, rpc, ics)
         self._pipes = Pipes(self._homes, porter, rpc, ics)
-        device.openers[Kind.FIFO] = self._ends
+        device.openers[ObjectKind.FIFO] = self._ends
 
     async def run(self) -> None:
         """Take part from now on."""

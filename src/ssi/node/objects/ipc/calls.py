@@ -24,7 +24,7 @@ from ssi.node.objects.ipc.objects import ControlSegment, GetObject, IpcObjects
 from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_SET, IPC_STAT, ROOT, IpcKind
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.porter.porter import Porter
-from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Listener, Verdict
+from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall, Judge, Listener
 
 # x86-64
 SYS_SHMGET = 29
@@ -90,7 +90,7 @@ class Calls:
 
     # -- keys ------------------------------------------------------------------------------------
 
-    async def _get(self, kind: IpcKind, call: HeldCall) -> Verdict:
+    async def _get(self, kind: IpcKind, call: HeldCall) -> CallVerdict:
         key, flags = call.int_at(0), call.int_at(1 if kind is IpcKind.QUEUE else 2)
         size = 0
         if kind is IpcKind.SEMAPHORES:
@@ -105,7 +105,7 @@ class Calls:
                 raise FileNotFoundError(errno.ENOENT, "no object has this key")
             return await self._homes.keys.claim(name)
 
-        async def attempt(home: Home) -> Verdict | None:
+        async def attempt(home: Home) -> CallVerdict | None:
             if home == self._homes.own:
                 return CONTINUE if self._objects.let_make(kind, key, caller.pid) else None
             request = GetObject(home.boot, kind, key, size, flags, caller)
@@ -122,20 +122,20 @@ class Calls:
         self,
         call: HeldCall,
         find: Callable[[], Awaitable[Home | None]],
-        attempt: Callable[[Home], Awaitable[Verdict | None]],
-    ) -> Verdict:
+        attempt: Callable[[Home], Awaitable[CallVerdict | None]],
+    ) -> CallVerdict:
         """Repeat an attempt at the object's current home until a verdict comes."""
         while not self._listener.is_signalled(call):
             try:
                 home = await find()
             except OSError as error:
-                return Verdict(error=error.errno or errno.EIO)
+                return CallVerdict(error=error.errno or errno.EIO)
             if home and self._homes.is_alive(home):
                 with contextlib.suppress(NodeLost):
                     if verdict := await attempt(home):
                         return verdict
             await self._homes.wait_change()
-        return Verdict(error=ERESTARTNOINTR)
+        return CallVerdict(error=ERESTARTNOINTR)
 
     # -- memory ----------------------------------------------------------------------------------
 
@@ -145,17 +145,17 @@ class Calls:
             raise OSError(errno.EINVAL, "no such segment")
         return home
 
-    async def _attach(self, call: HeldCall) -> Verdict:
+    async def _attach(self, call: HeldCall) -> CallVerdict:
         """Bring the segment to this node, then let the kernel continue the call."""
         identifier, caller = call.int_at(0), read_caller(call.thread)
 
-        async def attempt(home: Home) -> Verdict | None:
+        async def attempt(home: Home) -> CallVerdict | None:
             if home == self._homes.own:
                 return CONTINUE
             error = await self._segments.bring(home, identifier, caller)
             if error is None:
                 return None
-            return Verdict(error=error) if error else CONTINUE
+            return CallVerdict(error=error) if error else CONTINUE
 
         return await self._at_home(call, partial(self._find_segment, identifier), attempt)
 
@@ -168,11 +168,11 @@ class Calls:
 
     async def _control_memory(
         self, call: HeldCall, identifier: int, command: int, caller: Caller, address: int
-    ) -> Verdict:
+    ) -> CallVerdict:
         """Ask a segment's home to perform IPC_STAT or IPC_SET, with the buffer at `address`."""
         data = read_memory(call.thread, address, SIZE) if command == IPC_SET else b""
 
-        async def attempt(home: Home) -> Verdict | None:
+        async def attempt(home: Home) -> CallVerdict | None:
             request = ControlSegment(home.boot, identifier, command, caller, data)
             if (done := await self._rpc.ask(home.node, request)) is None:
                 return None
@@ -183,14 +183,14 @@ class Calls:
 
     # -- all objects -----------------------------------------------------------------------------
 
-    async def _control(self, kind: IpcKind, call: HeldCall) -> Verdict:
+    async def _control(self, kind: IpcKind, call: HeldCall) -> CallVerdict:
         at = 2 if kind is IpcKind.SEMAPHORES else 1
         command, address = call.int_at(at), call.arguments[at + 1]
         if self._is_local(kind, call.int_at(0), command) or command == IPC_INFO:
             return CONTINUE
         if command == COUNTS[kind]:
             highest, data = await self._indexes.count(kind, read_caller(call.thread).pid)
-            return Verdict(highest, written=(address, data))
+            return CallVerdict(highest, written=(address, data))
         if command in {BY_INDEX[kind], BY_INDEX_ANY[kind]}:
             return await self._stat_by_index(call, kind, command, address)
         if kind is IpcKind.MEMORY and command in LOCKING:
@@ -198,17 +198,17 @@ class Calls:
         if kind is IpcKind.MEMORY and command in {IPC_SET, IPC_STAT}:
             caller = read_caller(call.thread)
             return await self._control_memory(call, call.int_at(0), command, caller, address)
-        return Verdict(error=errno.EINVAL)
+        return CallVerdict(error=errno.EINVAL)
 
     async def _stat_by_index(
         self, call: HeldCall, kind: IpcKind, command: int, address: int
-    ) -> Verdict:
+    ) -> CallVerdict:
         """Perform IPC_STAT on the object at an index, and return its identifier."""
         caller = read_caller(call.thread)
         found = await self._indexes.find(kind, caller.pid, call.int_at(0))
         home = None if found is None else self._homes.home_of(kind, found)
         if found is None or home is None:
-            return Verdict(error=errno.EINVAL)
+            return CallVerdict(error=errno.EINVAL)
         reader = ROOT if command == BY_INDEX_ANY[kind] else caller
         if kind is IpcKind.MEMORY:
             verdict = await self._control_memory(call, found, IPC_STAT, reader, address)
@@ -223,7 +223,7 @@ def _ours(judge: Judge) -> Judge:
     """Wrap a judge so that the kernel handles callers in a private IPC namespace."""
     own = Path("/proc/self/ns/ipc").stat().st_ino
 
-    async def judge_ours(call: HeldCall) -> Verdict:
+    async def judge_ours(call: HeldCall) -> CallVerdict:
         try:
             if Path(f"/proc/{call.thread}/ns/ipc").stat().st_ino != own:
                 return CONTINUE
@@ -234,5 +234,5 @@ def _ours(judge: Judge) -> Judge:
     return judge_ours
 
 
-def _to_verdict(result: int, written: tuple[int, bytes] | None = None) -> Verdict:
-    return Verdict(result, written=written) if result >= 0 else Verdict(error=-result)
+def _to_verdict(result: int, written: tuple[int, bytes] | None = None) -> CallVerdict:
+    return CallVerdict(result, written=written) if result >= 0 else CallVerdict(error=-result)

@@ -69,7 +69,7 @@ class Segment(Record):
         return max(self.atime, self.dtime)
 
 
-class Device:
+class IpcDevice:
     """The kernel's side."""
 
     def __init__(self) -> None:
@@ -111,7 +111,7 @@ def remove_all() -> None:
     """Release the files, which keep the root mounted. No segment is attached any more."""
     if not DEVICE.exists():
         return
-    device = Device()
+    device = IpcDevice()
     for one in device.list():
         device.hold(one.id, held=False)
         remove(one.id)

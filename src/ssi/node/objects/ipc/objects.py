@@ -23,8 +23,7 @@ from ssi.node.objects.ipc.homes import IpcHomes, key_name, object_name
 from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_EXCL, IPC_SET, IPC_STAT, ROOT, IpcKind
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.objects.ipc.undoers import Undoers
-from ssi.node.porter.frames import Frame
-from ssi.node.porter.frames import Kind as FrameKind
+from ssi.node.porter.frames import Frame, ObjectKind
 from ssi.node.porter.heirs import Heirs
 from ssi.node.porter.porter import LOST, Porter
 from ssi.node.process.listener import as_int
@@ -85,7 +84,7 @@ class IpcObjects:
         """Keys whose objects are being removed."""
         self._removing: set[int] = set()
         self._tasks = Tasks()
-        porter.on_removal[FrameKind.IPC] = self._on_removal
+        porter.on_removal[ObjectKind.IPC] = self._on_removal
         ics.serve(
             GetObject.answered_by(self._answer_get), ControlSegment.answered_by(self._answer_memory)
         )

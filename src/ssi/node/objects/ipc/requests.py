@@ -6,8 +6,7 @@ from __future__ import annotations
 import enum
 
 from ssi.node.base.caller import Caller
-from ssi.node.porter.frames import Flag, Frame, Operation, Type
-from ssi.node.porter.frames import Kind as FrameKind
+from ssi.node.porter.frames import Flag, Frame, ObjectKind, ObjectOperation, Type
 
 IPC_CREAT = 0o1000
 IPC_EXCL = 0o2000
@@ -43,26 +42,30 @@ def split_end(end: int) -> tuple[IpcKind, int]:
 
 
 def _build_call(
-    operation: Operation, end: int, caller: Caller, data: bytes, **fields: int
+    operation: ObjectOperation, end: int, caller: Caller, data: bytes, **fields: int
 ) -> Frame:
     packed = caller.pack() + data
     return Frame(
-        Type.CALL, FrameKind.IPC, operation, Flag.FORGOTTEN, end=end, data=packed, **fields
+        Type.CALL, ObjectKind.IPC, operation, Flag.FORGOTTEN, end=end, data=packed, **fields
     )
 
 
 def get(kind: IpcKind, key: int, size: int, flags: int, caller: Caller) -> Frame:
     """Return the call that finds the object of a key."""
-    return _build_call(Operation.GET, end_of(kind, key), caller, b"", value=flags, result=size)
+    return _build_call(
+        ObjectOperation.GET, end_of(kind, key), caller, b"", value=flags, result=size
+    )
 
 
 def control(
     kind: IpcKind, identifier: int, command: int, caller: Caller = ROOT, data: bytes = b""
 ) -> Frame:
     """Return the call for semctl(), msgctl() or shmctl()."""
-    return _build_call(Operation.CONTROL, end_of(kind, identifier), caller, data, value=command)
+    return _build_call(
+        ObjectOperation.CONTROL, end_of(kind, identifier), caller, data, value=command
+    )
 
 
 def fetch_snapshot(kind: IpcKind, identifier: int) -> Frame:
     """Return the call that fetches an object's snapshot."""
-    return _build_call(Operation.LOOK, end_of(kind, identifier), ROOT, b"")
+    return _build_call(ObjectOperation.LOOK, end_of(kind, identifier), ROOT, b"")

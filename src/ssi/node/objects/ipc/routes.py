@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from ssi.node.cluster.state.objects import Home, Objects, Table
 from ssi.node.objects.ipc.requests import ANY, end_of
-from ssi.node.porter.frames import Kind, RouteFlag
+from ssi.node.porter.frames import ObjectKind, RouteFlag
 from ssi.node.porter.opened import handle_of
 from ssi.node.porter.porter import Porter
 
@@ -22,7 +22,7 @@ class PorterRoutes:
         moved, ranges = objects.homes[Table.MOVED], objects.homes[Table.RANGE]
         ends = {end_of(*map(int, name.split("-"))): home for name, home in moved.items()}
         ends |= {end_of(ANY, int(name)): home for name, home in ranges.items()}
-        routes = {handle_of(Kind.IPC, end): home for end, home in ends.items()}
+        routes = {handle_of(ObjectKind.IPC, end): home for end, home in ends.items()}
         for handle, home in routes.items():
             if self._sent.get(handle) != home:
                 self._porter.route(handle, home.owner, 0, RouteFlag.MOVES)

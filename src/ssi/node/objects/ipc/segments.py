@@ -30,7 +30,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.ipc import device, requests
-from ssi.node.objects.ipc.device import Device, Identifier, Segment
+from ssi.node.objects.ipc.device import Identifier, IpcDevice, Segment
 from ssi.node.objects.ipc.homes import IpcHomes, object_name
 from ssi.node.objects.ipc.requests import IPC_STAT, IpcKind
 from ssi.node.porter.porter import Porter
@@ -124,8 +124,8 @@ class Segments:
         return self._directory / f"{one.id}-{one.inode}"
 
     @functools.cached_property
-    def _kernel(self) -> Device:
-        return Device()
+    def _kernel(self) -> IpcDevice:
+        return IpcDevice()
 
     def is_shared(self, identifier: int) -> bool:
         """Return whether a segment of this node may be another node's as well."""

@@ -13,7 +13,7 @@ from ssi.node.objects.ipc.objects import IpcObjects
 from ssi.node.objects.ipc.routes import PorterRoutes
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.objects.ipc.undoers import Undoers
-from ssi.node.porter.frames import Kind
+from ssi.node.porter.frames import ObjectKind
 from ssi.node.porter.heirs import Heirs
 from ssi.node.porter.snapshots import Snapshots
 from ssi.node.porter.takeover import Taking
@@ -31,7 +31,7 @@ class Ipc:
         self._porter = porter
         self._routes = PorterRoutes(porter)
         homes = IpcHomes(cluster)
-        heirs = Heirs(Kind.IPC, Snapshots(Kind.IPC), porter, cluster, rpc, ics)
+        heirs = Heirs(ObjectKind.IPC, Snapshots(ObjectKind.IPC), porter, cluster, rpc, ics)
         self._segments = Segments(cluster, homes, porter, rpc, ics)
         undoers = Undoers(porter, rpc, ics, table.recovery)
         objects = IpcObjects(homes, porter, self._segments, heirs, undoers, ics)
@@ -42,7 +42,7 @@ class Ipc:
     async def run(self) -> None:
         """Take part, once the root is mounted, until cancelled."""
         await self._porter.follow_objects(self._on_change)
-        self._porter.end_routes(Kind.IPC)
+        self._porter.end_routes(ObjectKind.IPC)
         await self._segments.run()
 
     def _on_change(self, _: State, now: State) -> None:

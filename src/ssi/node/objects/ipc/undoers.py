@@ -18,7 +18,7 @@ from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
-from ssi.node.porter.frames import Frame, Kind, Operation, Type
+from ssi.node.porter.frames import Frame, ObjectKind, ObjectOperation, Type
 from ssi.node.porter.porter import Porter
 from ssi.node.process.recovery import Recovered, Recovery
 
@@ -63,7 +63,7 @@ class Undoers:
         if lives:
             await wait_status(pid)
         self._living.discard(pid)
-        ended = Frame(Type.CALL, Kind.IPC, Operation.ENDED, value=pid)
+        ended = Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.ENDED, value=pid)
         # Notify this node too, which may have the objects of a dead node.
         nodes = self._rpc.alive | {self._rpc.node}
         await asyncio.gather(*(self._porter.ask(self._porter.owner(n), ended) for n in nodes))
@@ -79,7 +79,7 @@ class Undoers:
         nodes = {self._porter.owner(node): node for node in self._rpc.alive}
         for owner, pid in undoers:
             if owner in nodes and await self._has_ended(nodes[owner], pid):
-                frame = Frame(Type.CALL, Kind.IPC, Operation.ENDED, value=pid)
+                frame = Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.ENDED, value=pid)
                 await self._porter.do_for(owner, frame)
 
     async def _has_ended(self, node: int, pid: int) -> bool:

@@ -13,7 +13,7 @@ import os
 import struct
 
 from ssi.node.base.caller import read_caller
-from ssi.node.base.fuse import Op, Request
+from ssi.node.base.fuse import FuseRequest, Op
 from ssi.node.base.fusechannel import answer_by
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.rpc import Rpc
@@ -21,7 +21,7 @@ from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.queues.homes import QueueHomes, queue_name
 from ssi.node.objects.queues.notifications import Note, read_note
 from ssi.node.objects.queues.own import OpenQueue, OwnQueues
-from ssi.node.porter.frames import Flag, Frame, Kind, Operation, RouteFlag, Type
+from ssi.node.porter.frames import Flag, Frame, ObjectKind, ObjectOperation, RouteFlag, Type
 from ssi.node.porter.opened import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter
 from ssi.node.process.device import CONTROLLED, IOCTL, OPEN, OPENED_HERE, RELEASE
@@ -51,7 +51,7 @@ class QueueEnds(FarEnds[QueueEnd]):
     def __init__(
         self, homes: QueueHomes, own: OwnQueues, porter: Porter, rpc: Rpc, recovery: Recovery
     ) -> None:
-        super().__init__(Kind.QUEUE, QueueEnd, porter, rpc, RouteFlag.MOVES)
+        super().__init__(ObjectKind.QUEUE, QueueEnd, porter, rpc, RouteFlag.MOVES)
         self._homes = homes
         self._own = own
         self._asked: dict[int, int] = {}
@@ -88,9 +88,11 @@ class QueueEnds(FarEnds[QueueEnd]):
             self._save(end)
         self._route(end)
 
-    async def _do(self, end: QueueEnd, number: int, operation: Operation, value: int = 0) -> int:
+    async def _do(
+        self, end: QueueEnd, number: int, operation: ObjectOperation, value: int = 0
+    ) -> int:
         """Perform an operation at the queue's home or its heir; return the result."""
-        frame = Frame(Type.CALL, Kind.QUEUE, operation, Flag.KEPT, value=value, end=end.end)
+        frame = Frame(Type.CALL, ObjectKind.QUEUE, operation, Flag.KEPT, value=value, end=end.end)
         while home := self._homes.follow(end.home):
             if self._homes.is_alive(home):
                 result = await self._ask_porter(home, number, frame)
@@ -105,7 +107,7 @@ class QueueEnds(FarEnds[QueueEnd]):
 
     # -- names -----------------------------------------------------------------------------------
 
-    async def _open(self, request: Request) -> bytes:
+    async def _open(self, request: FuseRequest) -> bytes:
         """Open a foreign queue, or have the kernel find or make the queue."""
         if end := self._find_opened(request.number):
             return self._pack_opened(end) + end.about
@@ -115,7 +117,7 @@ class QueueEnds(FarEnds[QueueEnd]):
             request.number, self._homes, lambda: self._try_open(request, name, flags)
         )
 
-    async def _try_open(self, request: Request, name: str, flags: int) -> bytes | None:
+    async def _try_open(self, request: FuseRequest, name: str, flags: int) -> bytes | None:
         """Return the reply; None if the caller should retry."""
         makes = bool(flags & os.O_CREAT)
         home = self._homes.find(name)
@@ -132,13 +134,15 @@ class QueueEnds(FarEnds[QueueEnd]):
             return None
         home = Home(home.node, opened.boot)
         # A node that uses a queue keeps a snapshot.
-        fetch = Frame(Type.CALL, Kind.QUEUE, Operation.LOOK, Flag.FORGOTTEN, end=opened.result)
+        fetch = Frame(
+            Type.CALL, ObjectKind.QUEUE, ObjectOperation.LOOK, Flag.FORGOTTEN, end=opened.result
+        )
         if (await self._porter.ask(home.owner, fetch)).result < 0:
             return None
         end = self._add(request.number, home, opened.result, opened.about)
         return self._pack_opened(end) + end.about
 
-    async def _serve_name(self, request: Request) -> bytes:
+    async def _serve_name(self, request: FuseRequest) -> bytes:
         name = request.payload.removesuffix(b"\0")
         known = queue_name(name)
         match request.op:
@@ -162,7 +166,7 @@ class QueueEnds(FarEnds[QueueEnd]):
     async def _unlink(self, number: int, thread: int, name: bytes) -> None:
         known, asked = queue_name(name), False
         data = read_caller(thread).pack() + name
-        frame = Frame(Type.CALL, Kind.QUEUE, Operation.UNLINK, Flag.KEPT, data=data)
+        frame = Frame(Type.CALL, ObjectKind.QUEUE, ObjectOperation.UNLINK, Flag.KEPT, data=data)
         while (home := self._homes.find(known)) or self._homes.is_moving(known):
             if home:
                 result = await self._ask_porter(home, number, frame)
@@ -177,11 +181,11 @@ class QueueEnds(FarEnds[QueueEnd]):
         if not asked:
             raise FileNotFoundError(errno.ENOENT, "no such queue")
 
-    async def _release(self, request: Request) -> bytes:
+    async def _release(self, request: FuseRequest) -> bytes:
         """Close the end after its last descriptor, and wait for the close."""
         handle, _, _, _ = RELEASE.unpack_from(request.payload)
         if end := self._find(handle):
-            await self._do(end, end.number | AWAIT, Operation.CLOSE)
+            await self._do(end, end.number | AWAIT, ObjectOperation.CLOSE)
             await self.settle(end.number | AWAIT)
             self._forget(end)
         return b""
@@ -191,16 +195,16 @@ class QueueEnds(FarEnds[QueueEnd]):
         if number in self._opening:
             self._given_up.add(number)
         elif owner := self._asked.get(number):
-            self._porter.cancel_there(owner, Kind.QUEUE, number)
+            self._porter.cancel_there(owner, ObjectKind.QUEUE, number)
 
     async def settle(self, number: int) -> None:
         """Let the home forget a request's answer, which the kernel has received."""
         if owner := self._asked.pop(number, 0):
-            self._porter.forget_there(owner, Kind.QUEUE, number)
+            self._porter.forget_there(owner, ObjectKind.QUEUE, number)
 
     # -- being notified --------------------------------------------------------------------------
 
-    async def _notify(self, request: Request) -> bytes:
+    async def _notify(self, request: FuseRequest) -> bytes:
         """Have the caller notified of the next message, or no longer if the call has no event."""
         handle, _, _, argument, given, _ = IOCTL.unpack_from(request.payload)
         event = request.payload[IOCTL.size + _WORDS.size : IOCTL.size + given] if argument else None
@@ -208,7 +212,7 @@ class QueueEnds(FarEnds[QueueEnd]):
         if end is None:
             raise OSError(errno.EIO, "the queue is not open")
         note = read_note(event, request.pid, request.number | AWAIT) if event else None
-        result = await self._do(end, request.number, Operation.NOTIFY, int(note is not None))
+        result = await self._do(end, request.number, ObjectOperation.NOTIFY, int(note is not None))
         if result < 0:
             raise OSError(-result, os.strerror(-result))
         if note and result == 0 and end.note != note:
@@ -218,7 +222,7 @@ class QueueEnds(FarEnds[QueueEnd]):
         return CONTROLLED.pack(0, 0, 0, 0)
 
     async def _await_note(self, end: QueueEnd, note: Note) -> None:
-        comes = await self._do(end, note.number, Operation.AWAIT) == 1
+        comes = await self._do(end, note.number, ObjectOperation.AWAIT) == 1
         if end.note == note:
             # Clear the note first: notifying twice would be worse than never.
             end.note = None

@@ -24,7 +24,7 @@ from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.state.objects import Home, Table, check_name
 from ssi.node.objects.queues.homes import QueueHomes, queue_name
-from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
+from ssi.node.porter.frames import Flag, Frame, ObjectKind, ObjectOperation, Type
 from ssi.node.porter.heirs import Heirs
 from ssi.node.porter.opened import Opened, RequestNumber
 from ssi.node.porter.porter import LOST, Porter
@@ -70,7 +70,7 @@ class OwnQueues:
         self._next: dict[int, asyncio.Task[None]] = {}
         """The next such task, for the callers that have arrived meanwhile."""
         self._tasks = Tasks()
-        porter.on_removal[Kind.QUEUE] = self._on_removal
+        porter.on_removal[ObjectKind.QUEUE] = self._on_removal
         porter.on_lost.append(self._send_all_soon)
         ics.serve(
             OpenQueue.answered_by(self._answer_open), ReadQueueFile.answered_by(self._answer_read)
@@ -86,8 +86,8 @@ class OwnQueues:
             return Opened(-errno.EEXIST)
         frame = Frame(
             Type.CALL,
-            Kind.QUEUE,
-            Operation.OPEN,
+            ObjectKind.QUEUE,
+            ObjectOperation.OPEN,
             value=flags & os.O_ACCMODE,
             data=request.caller.pack() + unquote_to_bytes(name),
         )
@@ -139,7 +139,9 @@ class OwnQueues:
     # -- this node's own processes ---------------------------------------------------------------
 
     async def _take_snapshot(self, number: int, *, is_inode: bool) -> Frame:
-        frame = Frame(Type.CALL, Kind.QUEUE, Operation.LOOK, value=int(is_inode), result=number)
+        frame = Frame(
+            Type.CALL, ObjectKind.QUEUE, ObjectOperation.LOOK, value=int(is_inode), result=number
+        )
         return await self._porter.do_own(frame)
 
     async def replicate_change(self, inode: int) -> None:
@@ -163,7 +165,9 @@ class OwnQueues:
             del self._sending[inode]
 
     async def _send_to_witness(self, snapshot: bytes) -> None:
-        store = Frame(Type.CALL, Kind.QUEUE, Operation.KEEP, Flag.FORGOTTEN, data=snapshot)
+        store = Frame(
+            Type.CALL, ObjectKind.QUEUE, ObjectOperation.KEEP, Flag.FORGOTTEN, data=snapshot
+        )
         while snapshot and (witness := self._homes.witness):
             if (await self._porter.ask(witness.owner, store)).result >= 0:
                 return

@@ -13,7 +13,7 @@ from ssi.node.objects.queues.ends import QueueEnds
 from ssi.node.objects.queues.homes import QueueHomes
 from ssi.node.objects.queues.own import OwnQueues
 from ssi.node.objects.queues.tree import QueueTree
-from ssi.node.porter.frames import Kind
+from ssi.node.porter.frames import ObjectKind
 from ssi.node.porter.heirs import Heirs
 from ssi.node.porter.snapshots import Snapshots
 from ssi.node.porter.takeover import Taking
@@ -31,12 +31,12 @@ class Queues:
         self._launcher = table.launcher
         self._porter = porter
         self._homes = QueueHomes(cluster)
-        heirs = Heirs(Kind.QUEUE, Snapshots(Kind.QUEUE), porter, cluster, rpc, ics)
+        heirs = Heirs(ObjectKind.QUEUE, Snapshots(ObjectKind.QUEUE), porter, cluster, rpc, ics)
         self._own = OwnQueues(self._homes, porter, heirs, ics)
         taking.makers.append(self._own.take)
         self._ends = QueueEnds(self._homes, self._own, porter, rpc, table.recovery)
         self._tree = QueueTree(self._homes, self._ends, rpc)
-        device.openers[Kind.QUEUE] = self._ends
+        device.openers[ObjectKind.QUEUE] = self._ends
         device.on_answered.append(self._ends.settle)
 
     async def run(self) -> None:

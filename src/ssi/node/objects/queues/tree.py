@@ -12,7 +12,7 @@ from urllib.parse import unquote_to_bytes
 
 from ssi.common.errors import SsiError
 from ssi.node.base import fuse
-from ssi.node.base.fuse import Attributes, Entry, Op, Request
+from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
 from ssi.node.base.fusechannel import answer_by
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
@@ -38,7 +38,7 @@ def _shown(name: str) -> str:
     return unquote_to_bytes(name).decode(errors="surrogateescape")
 
 
-async def _refuse(_: Request) -> bytes:
+async def _refuse(_: FuseRequest) -> bytes:
     raise OSError(errno.EPERM, "only mq_open creates files in /dev/mqueue")
 
 
@@ -91,30 +91,30 @@ class QueueTree:
                 return name, home
         raise FileNotFoundError(errno.ENOENT, "the queue is gone")
 
-    async def _look_up(self, request: Request) -> bytes:
+    async def _look_up(self, request: FuseRequest) -> bytes:
         name = queue_name(os.fsencode(request.name))
         home = self._homes.there.get(name)
         if request.node != fuse.ROOT or home is None:
             raise FileNotFoundError(errno.ENOENT, request.name)
         attributes, _ = await self._fetch_file(name, home)
-        return Entry(attributes).pack()
+        return FuseEntry(attributes).pack()
 
-    async def _stat(self, request: Request) -> bytes:
+    async def _stat(self, request: FuseRequest) -> bytes:
         if request.node == fuse.ROOT:
             return fuse.pack_attributes(Attributes(fuse.ROOT, DIRECTORY, links=2), 0)
         attributes, _ = await self._fetch_file(*self._find(request.node))
         return fuse.pack_attributes(attributes, 0)
 
-    async def _read(self, request: Request) -> bytes:
+    async def _read(self, request: FuseRequest) -> bytes:
         _, offset, size = request.reading
         _, text = await self._fetch_file(*self._find(request.node))
         return text[offset : offset + size]
 
-    async def _unlink(self, request: Request) -> bytes:
+    async def _unlink(self, request: FuseRequest) -> bytes:
         name = os.fsencode(request.name)
         await self._ends.remove(request.number | REMOVING, request.pid, name)
         return b""
 
-    async def _list(self, request: Request) -> bytes:
+    async def _list(self, request: FuseRequest) -> bytes:
         names = [(_shown(name), stat.S_IFREG) for name in sorted(self._homes.there)]
         return fuse.pack_listing(names, request)

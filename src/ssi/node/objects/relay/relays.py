@@ -18,8 +18,8 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from ssi.node.base.tasks import Tasks
-from ssi.node.objects.relay.saved import Saved, pass_descriptors
-from ssi.node.porter.frames import Frame, Kind, Operation, Type
+from ssi.node.objects.relay.saved import SavedSocket, pass_descriptors
+from ssi.node.porter.frames import Frame, ObjectKind, ObjectOperation, Type
 from ssi.node.porter.porter import Porter, ServedEnd
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.lifecycle.body import Body
@@ -63,8 +63,8 @@ class Relays:
         """All relays, by their numbers."""
         self._made: dict[int, int] = {}
         """The sockets of new relays."""
-        porter.on_held[Kind.RELAY] = self._on_held
-        porter.on_close[Kind.RELAY] = self._on_gone
+        porter.on_held[ObjectKind.RELAY] = self._on_held
+        porter.on_close[ObjectKind.RELAY] = self._on_gone
 
     def _on_held(self, end: ServedEnd, fds: Sequence[int]) -> None:
         inode, handle, state, move = _ABOUT.unpack(end.about)
@@ -80,11 +80,16 @@ class Relays:
         return next((one for one in self._relays.values() if one.inode == inode), None)
 
     async def _do(
-        self, operation: Operation, path: Path, fd: int, *, number: int = 0, handle: int = 0
+        self, operation: ObjectOperation, path: Path, fd: int, *, number: int = 0, handle: int = 0
     ) -> int:
         """Have the porter run an operation on a state file; return the result or raise OSError."""
         call = Frame(
-            Type.CALL, Kind.RELAY, operation, end=number, result=handle, data=os.fsencode(path)
+            Type.CALL,
+            ObjectKind.RELAY,
+            operation,
+            end=number,
+            result=handle,
+            data=os.fsencode(path),
         )
         result = (await self._porter.do_own(call, [os.dup(fd)])).result
         if result < 0:
@@ -98,20 +103,20 @@ class Relays:
 
         The image at `path` has the socket's state. The relay rests until `begin`.
         """
-        number = await self._do(Operation.OPEN, path, far, handle=handle)
+        number = await self._do(ObjectOperation.OPEN, path, far, handle=handle)
         fd = self._made.pop(number)
         os.set_blocking(fd, not flags & os.O_NONBLOCK)
-        Saved.read(path).shut(fd)
+        SavedSocket.read(path).shut(fd)
         return fd
 
     async def bring_home(self, fd: int, path: Path, flags: int) -> int:
         """Return a socket with the bytes in transit, for a relay whose real end `fd` is here."""
-        saved = Saved.read(path)
+        saved = SavedSocket.read(path)
         inode = os.fstat(fd).st_ino
         if saved.is_empty:
             back = os.dup(fd)
         elif relay := self.find(inode):
-            await self._do(Operation.GIVE_BACK, path, fd, number=relay.number)
+            await self._do(ObjectOperation.GIVE_BACK, path, fd, number=relay.number)
             back = os.dup(fd)
         else:
             return await self.add(0, fd, path, flags)
@@ -128,9 +133,9 @@ class Relays:
         The socket's process is frozen, and has shut these halves. Raises OSError.
         """
         relay.state, relay.move = RelayState.FREEZES, path.parent.name
-        await self._do(Operation.FREEZE, path, near.fileno(), number=relay.number)
+        await self._do(ObjectOperation.FREEZE, path, near.fileno(), number=relay.number)
         relay.state = RelayState.FROZEN
-        saved = Saved.read(path)
+        saved = SavedSocket.read(path)
         saved.take(near, halves)
         saved.write(path)
 
@@ -171,6 +176,6 @@ class Relays:
         """Resume a relay, or drop the relay without reporting a close to any process."""
         if continues:
             relay.state, relay.move = RelayState.RUNS, ""
-        operation = Operation.CONTINUE if continues else Operation.CLOSE
-        call = Frame(Type.CALL, Kind.RELAY, operation, end=relay.number)
+        operation = ObjectOperation.CONTINUE if continues else ObjectOperation.CLOSE
+        call = Frame(Type.CALL, ObjectKind.RELAY, operation, end=relay.number)
         self._tasks.spawn(self._porter.do_own(call))

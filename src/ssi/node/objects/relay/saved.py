@@ -30,7 +30,7 @@ _CREDENTIALS = struct.Struct("=iII")
 _PIECE = 1 << 22
 
 
-class Flag(enum.IntFlag):
+class RelayFlag(enum.IntFlag):
     """The state of a socket's halves."""
 
     FAR_ENDED = 1
@@ -43,7 +43,7 @@ class Flag(enum.IntFlag):
     SHUT_WRITES = 128
 
 
-NONE = Flag(0)
+NONE = RelayFlag(0)
 
 
 def pass_descriptors(fd: int, *, passes: bool) -> None:
@@ -58,10 +58,10 @@ def path_of(directory: Path, entry: int) -> Path:
 
 
 @dataclasses.dataclass(slots=True)
-class Saved:
+class SavedSocket:
     """The state of one socket."""
 
-    flags: Flag = NONE
+    flags: RelayFlag = NONE
     uid: int = 0
     gid: int = 0
     type: int = socket.SOCK_STREAM
@@ -71,18 +71,18 @@ class Saved:
     outgoing: bytes = b""
 
     @classmethod
-    def of(cls, far: socket.socket, halves: int) -> Saved:
+    def of(cls, far: socket.socket, halves: int) -> SavedSocket:
         """Return the state of a socket that stays here; `halves` as shutdown() counts them."""
         options = far.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         _, uid, gid = _CREDENTIALS.unpack(options)
         saved = cls(NONE, uid, gid, far.type)
         if halves & SEND_SHUTDOWN and not saved.has_datagrams:
-            saved.flags = Flag.NEAR_ENDED | Flag.OUT_SHUT
+            saved.flags = RelayFlag.NEAR_ENDED | RelayFlag.OUT_SHUT
         saved.take_settings(far, halves)
         return saved
 
     @classmethod
-    def read(cls, path: Path) -> Saved:
+    def read(cls, path: Path) -> SavedSocket:
         """Read the state from a file; raises OSError, ProtocolError."""
         data = read_bytes(path)
         if len(data) < _HEAD.size:
@@ -92,7 +92,7 @@ class Saved:
         if len(data) != begin + outgoing:
             raise ProtocolError(f"{path.name} has {len(data)} bytes")
         carried = data[_HEAD.size : begin], data[begin:]
-        return cls(Flag(flags), uid, gid, type_, send_buffer, *carried)
+        return cls(RelayFlag(flags), uid, gid, type_, send_buffer, *carried)
 
     def write(self, path: Path) -> None:
         """Write the state to a file; raises OSError."""
@@ -105,8 +105,8 @@ class Saved:
 
         The porter has already taken messages back: a peek would show only the first message.
         """
-        if halves & RCV_SHUTDOWN and not self.flags & Flag.FAR_ENDED:
-            self.flags |= Flag.IN_BROKEN
+        if halves & RCV_SHUTDOWN and not self.flags & RelayFlag.FAR_ENDED:
+            self.flags |= RelayFlag.IN_BROKEN
         self.take_settings(near, halves)
         if self.type == socket.SOCK_STREAM:
             with contextlib.suppress(BlockingIOError):
@@ -117,15 +117,18 @@ class Saved:
         """Note a socket's buffer size, and the shut halves that its other end does not know of."""
         self.send_buffer = near.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)
         if self.has_datagrams:
-            for half, flag in ((RCV_SHUTDOWN, Flag.SHUT_READS), (SEND_SHUTDOWN, Flag.SHUT_WRITES)):
+            for half, flag in (
+                (RCV_SHUTDOWN, RelayFlag.SHUT_READS),
+                (SEND_SHUTDOWN, RelayFlag.SHUT_WRITES),
+            ):
                 self.flags |= flag if halves & half else NONE
 
     def shut(self, fd: int) -> None:
         """Shut those halves of a new socket that its other end does not know of."""
         with socket.socket(fileno=os.dup(fd)) as one:
-            if self.flags & Flag.SHUT_READS:
+            if self.flags & RelayFlag.SHUT_READS:
                 one.shutdown(socket.SHUT_RD)
-            if self.flags & Flag.SHUT_WRITES:
+            if self.flags & RelayFlag.SHUT_WRITES:
                 one.shutdown(socket.SHUT_WR)
 
     @property

@@ -14,7 +14,7 @@ from ssi.common.wire import Value
 from ssi.node.base.peer import Peer
 from ssi.node.base.socketnames import NAMELESS, SocketName
 from ssi.node.base.tasks import Tasks
-from ssi.node.porter.frames import Frame, Kind, Operation, Type
+from ssi.node.porter.frames import Frame, ObjectKind, ObjectOperation, Type
 from ssi.node.porter.porter import Porter
 
 MOST_GROUPS = 1024
@@ -67,7 +67,7 @@ class LinkSpec(Value):
 _NOBODY = Peer(0, 0, 0, ())
 
 
-class Links:
+class SocketLinks:
     """Makes and ends this node's connections."""
 
     def __init__(self, porter: Porter) -> None:
@@ -76,7 +76,7 @@ class Links:
 
     async def connect(self, spec: LinkSpec, file: bytes) -> Peer:
         """Connect to the socket bound to a file; return the server's IDs. Raises OSError."""
-        data = await self._make(Operation.CONNECT, spec, file + spec.name.pack())
+        data = await self._make(ObjectOperation.CONNECT, spec, file + spec.name.pack())
         if len(data) < _PEER.size:
             return _NOBODY
         pid, uid, gid = _PEER.unpack_from(data)
@@ -86,10 +86,10 @@ class Links:
     async def listen(self, spec: LinkSpec, client: Peer, line: socket.socket) -> None:
         """Listen for a local client; `line` connects to the other porter. Raises OSError."""
         data = _CLIENT.pack(client.pid, client.uid)
-        await self._make(Operation.LISTEN, spec, data, [os.dup(line.fileno())])
+        await self._make(ObjectOperation.LISTEN, spec, data, [os.dup(line.fileno())])
 
     async def _make(
-        self, operation: Operation, spec: LinkSpec, data: bytes, fds: Sequence[int] = ()
+        self, operation: ObjectOperation, spec: LinkSpec, data: bytes, fds: Sequence[int] = ()
     ) -> bytes:
         try:
             call = _call(operation, spec.role, spec.id, spec.pack(data))
@@ -103,17 +103,17 @@ class Links:
 
     def carry(self, spec: LinkSpec, line: socket.socket) -> None:
         """Give a connected socket its line to the other porter."""
-        call = _call(Operation.CARRY, spec.role, spec.id)
+        call = _call(ObjectOperation.CARRY, spec.role, spec.id)
         self._tasks.spawn(self._porter.do_own(call, [os.dup(line.fileno())]))
 
     def finish(self, known: int) -> None:
         """Close the proxy socket of a datagram receiver, once the sent datagrams have gone."""
-        self._tasks.spawn(self._porter.do_own(_call(Operation.FINISH, Role.LISTEN, known)))
+        self._tasks.spawn(self._porter.do_own(_call(ObjectOperation.FINISH, Role.LISTEN, known)))
 
     def drop(self, spec: LinkSpec) -> None:
         """Close a connection for which no caller waits any more."""
-        self._tasks.spawn(self._porter.do_own(_call(Operation.CLOSE, spec.role, spec.id)))
+        self._tasks.spawn(self._porter.do_own(_call(ObjectOperation.CLOSE, spec.role, spec.id)))
 
 
-def _call(operation: Operation, role: Role, number: int, data: bytes = b"") -> Frame:
-    return Frame(Type.CALL, Kind.SOCKET, operation, value=role, end=number, data=data)
+def _call(operation: ObjectOperation, role: Role, number: int, data: bytes = b"") -> Frame:
+    return Frame(Type.CALL, ObjectKind.SOCKET, operation, value=role, end=number, data=data)

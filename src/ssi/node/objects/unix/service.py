@@ -38,8 +38,8 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import AGAIN_S, FOREVER_S, Rpc
 from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.unix.bound import TCP_LISTEN, find_bound, is_log_of
-from ssi.node.objects.unix.links import Links, LinkSpec, Role
-from ssi.node.porter.frames import Kind
+from ssi.node.objects.unix.links import LinkSpec, Role, SocketLinks
+from ssi.node.porter.frames import ObjectKind
 from ssi.node.porter.porter import Porter, ServedEnd
 from ssi.node.process.device import OPEN, Device
 
@@ -107,10 +107,10 @@ class UnixSockets:
         self._ics = ics
         self._rpc = rpc
         self._device = device
-        self._links = Links(porter)
+        self._links = SocketLinks(porter)
         self._sending: dict[tuple[bytes, Peer, SocketName], tuple[int, int]] = {}
         """The id and number of each datagram proxy socket, by file, sender and sender's name."""
-        porter.on_close[Kind.SOCKET] = self._forget
+        porter.on_close[ObjectKind.SOCKET] = self._forget
         device.handlers[fuse.Op.BMAP] = self._serve
         ics.serve(
             FindSocket.answered_by(self._answer_find),
@@ -126,7 +126,7 @@ class UnixSockets:
 
     # -- for clients of this node ----------------------------------------------------------------
 
-    async def _serve(self, request: fuse.Request) -> bytes:
+    async def _serve(self, request: fuse.FuseRequest) -> bytes:
         """Answer the kernel's request (image/kernel/patches/unix-elsewhere.patch)."""
         payload = request.payload
         flags, kind = OPEN.unpack_from(payload)

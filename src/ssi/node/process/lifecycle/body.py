@@ -13,11 +13,11 @@ from ssi.node.base.pids import origin_of
 from ssi.node.base.usage import Usage
 from ssi.node.process import messages
 from ssi.node.process.lifecycle.effects import Do, Send
-from ssi.node.process.lifecycle.table import Boots, Entry
+from ssi.node.process.lifecycle.table import Boots, TableEntry
 from ssi.node.process.orders import CONTINUED, is_final
 
 
-class Phase(enum.StrEnum):
+class BodyPhase(enum.StrEnum):
     """The stage of a body's life."""
 
     STARTING = "starting"
@@ -54,7 +54,7 @@ class Wait(enum.Enum):
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Body(Entry):
+class Body(TableEntry):
     """ssid's record of one body."""
 
     SAVED = (
@@ -85,8 +85,8 @@ class Body(Entry):
     """The ghost's node; 0 if no ghost is left."""
     serial: int
     """The body's number on this node. A handle is this number and a descriptor's number."""
-    phase: Phase
-    before: Phase = Phase.GONE
+    phase: BodyPhase
+    before: BodyPhase = BodyPhase.GONE
     """The phase to which a failed arrival returns."""
     pid: int = 0
     """0 until the body is started."""
@@ -136,12 +136,16 @@ class Body(Entry):
 
     @property
     def is_gone(self) -> bool:
-        return self.phase is Phase.GONE
+        return self.phase is BodyPhase.GONE
 
     @property
     def runs(self) -> bool:
         """Whether the body runs here."""
-        return self.phase in {Phase.STARTING, Phase.HERE} and self.pid != 0 and self.status is None
+        return (
+            self.phase in {BodyPhase.STARTING, BodyPhase.HERE}
+            and self.pid != 0
+            and self.status is None
+        )
 
     @property
     def found_by(self) -> int:
@@ -155,7 +159,7 @@ class Body(Entry):
     @property
     def is_new(self) -> bool:
         """Whether the body is starting or arriving."""
-        return self.phase in {Phase.STARTING, Phase.ARRIVING}
+        return self.phase in {BodyPhase.STARTING, BodyPhase.ARRIVING}
 
     @property
     def leaves(self) -> bool:
@@ -202,9 +206,9 @@ def _strike(body: Body) -> Body:
 
 def _report(body: Body) -> Body:
     """Report the body's stops, continuations and end, one after the other."""
-    if body.phase is Phase.LEFT and body.status is not None:
-        return replace(body, phase=Phase.OVER, kept=False).do(Do.RELEASE)
-    if body.phase is not Phase.HERE or body.reported:
+    if body.phase is BodyPhase.LEFT and body.status is not None:
+        return replace(body, phase=BodyPhase.OVER, kept=False).do(Do.RELEASE)
+    if body.phase is not BodyPhase.HERE or body.reported:
         return body
     if body.changes:
         send = Send(body.home, messages.BodyChanged(body.id, body.changes[0], False))
@@ -217,11 +221,13 @@ def _report(body: Body) -> Body:
 
 
 def _report_closes(body: Body) -> Body:
-    if not body.closing or body.closed or body.phase is Phase.STARTING:
+    if not body.closing or body.closed or body.phase is BodyPhase.STARTING:
         return body
-    if not body.home or (body.phase is Phase.HERE and body.status is not None and not body.is_used):
+    if not body.home or (
+        body.phase is BodyPhase.HERE and body.status is not None and not body.is_used
+    ):
         return replace(body, closing=())  # the report of the end covers the closes
-    if body.phase in {Phase.HERE, Phase.ARRIVING} and body.wait is not Wait.OVER:
+    if body.phase in {BodyPhase.HERE, BodyPhase.ARRIVING} and body.wait is not Wait.OVER:
         return _wait(body)
     send = Send(body.home, messages.DescriptorClosed(body.id, body.closing[0]))
     return replace(body, closing=body.closing[1:], closed=send).do(send)
@@ -229,11 +235,11 @@ def _report_closes(body: Body) -> Body:
 
 def _finish(body: Body) -> Body:
     """Remove the record of an ended body once no process uses the ghost's descriptors."""
-    is_over = body.phase is Phase.OVER or (body.phase is Phase.LINK and body.handles)
+    is_over = body.phase is BodyPhase.OVER or (body.phase is BodyPhase.LINK and body.handles)
     if not is_over or body.is_used or body.closing or body.closed or body.leaves:
         return body
     if not body.kept or not body.home:
-        return replace(body, phase=Phase.GONE)
+        return replace(body, phase=BodyPhase.GONE)
     send = Send(body.home, messages.UsersEnded(body.id))
     return replace(body, closed=send).do(send)
 
@@ -247,15 +253,15 @@ def _list_closing(body: Body, fds: Collection[int]) -> tuple[int, ...]:
 
 def on_restart(body: Body, job: tuple[int, int | None] | None, *, exists: bool) -> Body:
     """A new ssid has loaded the record. `job` has the PID and last status that a launcher knows."""
-    if body.phase is not Phase.ARRIVING:
+    if body.phase is not BodyPhase.ARRIVING:
         # The ghost may have missed the first report.
         closed = [fd for fd, count in body.handles.items() if not count]
         body = replace(body, closing=_list_closing(body, closed))
-    if body.phase in {Phase.OVER, Phase.LINK}:
+    if body.phase in {BodyPhase.OVER, BodyPhase.LINK}:
         return body.do(Do.RELEASE)
     if job:
         body = replace(body, pid=job[0])
-        if job[1] is not None and (is_final(job[1]) or body.phase is not Phase.ARRIVING):
+        if job[1] is not None and (is_final(job[1]) or body.phase is not BodyPhase.ARRIVING):
             body = on_status(body, job[1])
     elif not body.pid:
         return on_drop(body)
@@ -263,13 +269,15 @@ def on_restart(body: Body, job: tuple[int, int | None] | None, *, exists: bool) 
         # Only an orphan ends without a launcher's knowledge. Its parent may live on another node,
         # to which 0 would claim a success.
         body = body.do(Do.WATCH) if exists else on_status(body, SIGKILL)
-    return replace(body, phase=Phase.HERE) if body.phase is Phase.STARTING else body
+    return replace(body, phase=BodyPhase.HERE) if body.phase is BodyPhase.STARTING else body
 
 
 def on_return(body: Body, new: Body) -> Body:
     """The process arrives again, while other processes here still have handles of `body`."""
     handles = {fd: count for fd, count in body.handles.items() if count}
-    return replace(new, serial=body.serial, before=Phase.OVER, handles=handles, twins=body.twins)
+    return replace(
+        new, serial=body.serial, before=BodyPhase.OVER, handles=handles, twins=body.twins
+    )
 
 
 def on_reclaim(body: Body, new: Body) -> Body:
@@ -280,8 +288,8 @@ def on_reclaim(body: Body, new: Body) -> Body:
         home=new.home,
         tty=new.tty,
         pinned=new.pinned,
-        phase=Phase.ARRIVING,
-        before=Phase.LEFT,
+        phase=BodyPhase.ARRIVING,
+        before=BodyPhase.LEFT,
         leave=Leave.NONE,
         change=CONTINUED,
         changes=(),
@@ -297,7 +305,7 @@ def split_handles(body: Body) -> Body:
         body.id,
         body.home,
         body.serial,
-        Phase.OVER,
+        BodyPhase.OVER,
         job="",
         handles=body.handles,
         twins=body.twins,
@@ -322,13 +330,13 @@ def on_start(body: Body, pid: int) -> Body:
 
 def on_begin(body: Body, start_time: int) -> Body:
     """The body runs."""
-    return replace(body, phase=Phase.HERE, start_time=start_time)
+    return replace(body, phase=BodyPhase.HERE, start_time=start_time)
 
 
 def on_drop(body: Body) -> Body:
     """The body has not begun. A remnant that was to become the body is a remnant again."""
-    if body.before is Phase.LEFT:
-        return replace(body, phase=Phase.LEFT)
+    if body.before is BodyPhase.LEFT:
+        return replace(body, phase=BodyPhase.LEFT)
     return replace(body, phase=body.before, kept=False).do(Do.RELEASE)
 
 
@@ -337,11 +345,11 @@ def on_drop(body: Body) -> Body:
 
 def on_status(body: Body, status: int) -> Body:
     """The process has stopped, continued or ended."""
-    if body.status is not None or body.phase in {Phase.OVER, Phase.LINK}:
+    if body.status is not None or body.phase in {BodyPhase.OVER, BodyPhase.LINK}:
         return body
     if is_final(status):
         return replace(body, status=status)
-    if body.phase is Phase.LEFT:
+    if body.phase is BodyPhase.LEFT:
         return body
     return replace(body, change=status, changes=(*body.changes, status))
 
@@ -353,7 +361,7 @@ def on_waited(body: Body) -> Body:
 
 def on_groups_reported(body: Body, usage: Usage = ()) -> Body:
     """The homes know the groups that the ended body leaves behind, so the parent may hear now."""
-    if body.phase is not Phase.HERE or body.status is None:
+    if body.phase is not BodyPhase.HERE or body.status is None:
         return body
     send = Send(body.home, messages.BodyChanged(body.id, body.status, body.is_used, usage))
     return replace(body, reported=send).do(send)
@@ -368,8 +376,8 @@ def on_answer(body: Body, send: Send, _: object) -> Body:
     if send is not body.reported or not isinstance(request, messages.BodyChanged):
         return body
     body = replace(body, reported=None)
-    if is_final(request.status) and body.phase is Phase.HERE:
-        return replace(body, phase=Phase.OVER, kept=request.others).do(Do.RELEASE)
+    if is_final(request.status) and body.phase is BodyPhase.HERE:
+        return replace(body, phase=BodyPhase.OVER, kept=request.others).do(Do.RELEASE)
     return body
 
 
@@ -390,7 +398,7 @@ def on_freeze(body: Body) -> Body:
 
 def on_leave(body: Body) -> Body:
     """The body continues on another node: the end of the process here is not the body's end."""
-    phase = Phase.LEFT if body.phase is Phase.HERE else body.phase
+    phase = BodyPhase.LEFT if body.phase is BodyPhase.HERE else body.phase
     return replace(body, phase=phase, leave=Leave.RELEASED if body.leaves else Leave.DONE)
 
 
@@ -406,7 +414,7 @@ def on_move_end(body: Body) -> Body:
 
 def on_kill(body: Body) -> Body:
     """The ghost has been killed, and with it the descriptors."""
-    has_ended = body.status is not None or body.phase in {Phase.OVER, Phase.LINK}
+    has_ended = body.status is not None or body.phase in {BodyPhase.OVER, BodyPhase.LINK}
     # A move must still ask the home: a body without a home would continue on the target.
     return replace(body, home=0) if has_ended and not body.leaves else replace(body, doomed=True)
 

@@ -7,7 +7,7 @@ import enum
 from typing import Any, NamedTuple
 
 from ssi.node.cluster.ics.request import Request
-from ssi.node.process.orders import Order
+from ssi.node.process.orders import GhostOrder
 
 
 class Do(enum.Enum):
@@ -48,10 +48,10 @@ class Do(enum.Enum):
     """Keep the kernel from giving out the numbers of groups that other nodes use."""
 
 
-class Tell(NamedTuple):
+class TellGhost(NamedTuple):
     """Send an order to the connected ghost."""
 
-    order: Order
+    order: GhostOrder
     fd: int = -1
     number: int = 0
     value: int = 0
@@ -79,4 +79,4 @@ class Poll(NamedTuple):
     delay_s: float
 
 
-Effect = Do | Tell | Send | Share | Poll
+Effect = Do | TellGhost | Send | Share | Poll

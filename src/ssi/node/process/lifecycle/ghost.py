@@ -18,17 +18,17 @@ from ssi.node.base.pids import origin_of
 from ssi.node.base.usage import Usage
 from ssi.node.cluster.ics.request import Request
 from ssi.node.process import messages
-from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
-from ssi.node.process.lifecycle.table import Boots, Entry
+from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, TellGhost
+from ssi.node.process.lifecycle.table import Boots, TableEntry
 from ssi.node.process.lifecycle.users import Users
-from ssi.node.process.orders import CONTINUED, Got, Order, is_final
+from ssi.node.process.orders import CONTINUED, GhostOrder, Got, is_final
 
 BACK_S = 30.0
 """ssid gives up a process that has not become a ghost within this time."""
 POLL_S, IDLE_POLL_S, LONGEST_POLL_S = 0.01, 0.2, 2.0
 
 
-class Kind(enum.StrEnum):
+class GhostKind(enum.StrEnum):
     """The purpose of a ghost."""
 
     GHOST = "ghost"
@@ -39,7 +39,7 @@ class Kind(enum.StrEnum):
     """Below a parent that is here, the placeholder stands for an absent child."""
 
 
-class Phase(enum.StrEnum):
+class GhostPhase(enum.StrEnum):
     """The stage of a ghost's life."""
 
     STARTING = "starting"
@@ -94,7 +94,7 @@ class Sight(enum.Enum):
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Ghost(Entry):
+class Ghost(TableEntry):
     """ssid's record of one ghost."""
 
     SAVED = (
@@ -121,8 +121,8 @@ class Ghost(Entry):
     """The body's node."""
     start_time: int
     """When the process began, in ticks; 0 until the process exists."""
-    phase: Phase = Phase.LIVES
-    kind: Kind = Kind.GHOST
+    phase: GhostPhase = GhostPhase.LIVES
+    kind: GhostKind = GhostKind.GHOST
     held: bool = False
     """This node has rebooted since the body started: the descriptors are gone."""
     adopted: bool = False
@@ -176,11 +176,11 @@ class Ghost(Entry):
 
     @property
     def is_gone(self) -> bool:
-        return self.phase is Phase.GONE
+        return self.phase is GhostPhase.GONE
 
     @property
     def lives(self) -> bool:
-        return self.phase in {Phase.STARTING, Phase.LIVES}
+        return self.phase in {GhostPhase.STARTING, GhostPhase.LIVES}
 
     @property
     def connected(self) -> bool:
@@ -192,12 +192,12 @@ class Ghost(Entry):
 
     @property
     def found_by(self) -> int:
-        return self.pid if self.lives or self.phase is Phase.ZOMBIE else 0
+        return self.pid if self.lives or self.phase is GhostPhase.ZOMBIE else 0
 
     @property
     def starts(self) -> bool:
         """Whether ssid is to request the ghost's command."""
-        return self.phase is Phase.STARTING and self.status is None
+        return self.phase is GhostPhase.STARTING and self.status is None
 
     @property
     def is_settled(self) -> bool:
@@ -212,7 +212,7 @@ class Ghost(Entry):
     @property
     def is_keeper(self) -> bool:
         """Whether this ghost only keeps descriptors, for the processes that its body has left."""
-        return self.kind is Kind.GHOST and (self.left_by >= 0 or self.users.ended)
+        return self.kind is GhostKind.GHOST and (self.left_by >= 0 or self.users.ended)
 
     @property
     def reporter(self) -> int:
@@ -222,7 +222,7 @@ class Ghost(Entry):
     @property
     def awaits_child(self) -> bool:
         """Whether this is a placeholder that has not heard of its child's end."""
-        return self.kind is Kind.PLACEHOLDER and self.lives and self.status is None
+        return self.kind is GhostKind.PLACEHOLDER and self.lives and self.status is None
 
     @property
     def known_end(self) -> int | None:
@@ -235,7 +235,7 @@ class Ghost(Entry):
 
     def stands_below(self, parent: int) -> bool:
         """Return whether this is a placeholder, and a child of `parent`."""
-        return self.kind is Kind.PLACEHOLDER and self.parent == parent and self.found_by != 0
+        return self.kind is GhostKind.PLACEHOLDER and self.parent == parent and self.found_by != 0
 
     def is_used_by(self, node: int) -> bool:
         """Return whether processes on `node` may use the ghost's descriptors."""
@@ -269,7 +269,7 @@ def _check_nodes(ghost: Ghost, boots: Boots | None) -> Ghost:
         if boots is not None and node not in boots:
             ghost = on_close(ghost, node, fd)
     ghost, has_died = ghost.follow(ghost.reporter, boots)
-    if ghost.kind is Kind.PLACEHOLDER and boots is not None:
+    if ghost.kind is GhostKind.PLACEHOLDER and boots is not None:
         return _seek(on_doubt(ghost) if has_died and ghost.tie is Tie.HOLDS else ghost)
     return on_node_lost(ghost) if has_died else ghost
 
@@ -285,14 +285,16 @@ def _end(ghost: Ghost) -> Ghost:
     """Order the ghost to end, once its body has ended, or once no process uses a keeper."""
     if ghost.dismissal is not Dismissal.NONE:
         return ghost
-    if ghost.status is None and ghost.kind is Kind.GHOST and ghost.users.gone:
+    if ghost.status is None and ghost.kind is GhostKind.GHOST and ghost.users.gone:
         ghost = replace(ghost, status=0)
     if ghost.status is None or not ghost.connected:
         return ghost
-    if ghost.is_lost and ghost.kind is Kind.GHOST:
+    if ghost.is_lost and ghost.kind is GhostKind.GHOST:
         ghost = _order(ghost, Do.EXPLAIN)
     forks = ghost.left_by >= 0 and not ghost.users.gone
-    ghost = _order(ghost, Tell(Order.STATE, value=ghost.status or 0, size=int(forks)), Do.WAKE)
+    ghost = _order(
+        ghost, TellGhost(GhostOrder.STATE, value=ghost.status or 0, size=int(forks)), Do.WAKE
+    )
     return replace(ghost, dismissal=Dismissal.FORK if forks else Dismissal.FINAL, change=None)
 
 
@@ -311,13 +313,13 @@ def _poll(ghost: Ghost) -> Ghost:
 def _send(ghost: Ghost) -> Ghost:
     if ghost.sent:
         return ghost
-    if ghost.phase is Phase.DEAD and not ghost.notify:
-        return replace(ghost, phase=Phase.GONE)
-    if ghost.phase is Phase.DEAD:
-        notices: dict[Kind, Request[None]] = {
-            Kind.GHOST: messages.KillBody(ghost.id),
-            Kind.REMNANT: messages.ChildrenLost(ghost.pid),
-            Kind.PLACEHOLDER: messages.ChildReaped(ghost.parent, ghost.pid),
+    if ghost.phase is GhostPhase.DEAD and not ghost.notify:
+        return replace(ghost, phase=GhostPhase.GONE)
+    if ghost.phase is GhostPhase.DEAD:
+        notices: dict[GhostKind, Request[None]] = {
+            GhostKind.GHOST: messages.KillBody(ghost.id),
+            GhostKind.REMNANT: messages.ChildrenLost(ghost.pid),
+            GhostKind.PLACEHOLDER: messages.ChildReaped(ghost.parent, ghost.pid),
         }
         send = Send(ghost.notify[0], notices[ghost.kind])
     elif ghost.lives and ghost.outbox:
@@ -327,7 +329,7 @@ def _send(ghost: Ghost) -> Ghost:
     return replace(ghost, sent=send, has_moved=False).do(send)
 
 
-def _bury(ghost: Ghost, phase: Phase, notify: Collection[int] = ()) -> Ghost:
+def _bury(ghost: Ghost, phase: GhostPhase, notify: Collection[int] = ()) -> Ghost:
     return replace(
         ghost, phase=phase, dismissal=Dismissal.FINAL, notify=tuple(notify), sent=None, orders=()
     )
@@ -342,9 +344,9 @@ def on_restart(ghost: Ghost) -> Ghost:
         return replace(ghost, contact=Contact.EXPECTED)
     # The porter may still have the descriptors.
     ghost = replace(ghost, dismissal=Dismissal.FINAL, shared=0).do(Share(0))
-    if ghost.phase is Phase.KILLED:
+    if ghost.phase is GhostPhase.KILLED:
         return on_kill(ghost)
-    return ghost.do(Do.AWAIT_REAPED) if ghost.phase is Phase.ZOMBIE else ghost
+    return ghost.do(Do.AWAIT_REAPED) if ghost.phase is GhostPhase.ZOMBIE else ghost
 
 
 def on_born(ghost: Ghost, start_time: int) -> Ghost:
@@ -358,10 +360,10 @@ def on_connect(ghost: Ghost, start_time: int) -> Ghost:
         return ghost
     return replace(
         _poll_now(ghost),
-        phase=Phase.LIVES,
+        phase=GhostPhase.LIVES,
         start_time=start_time,
         contact=Contact.CONNECTED,
-        orders=(Tell(Order.STARTED), *ghost.orders),
+        orders=(TellGhost(GhostOrder.STARTED), *ghost.orders),
     )
 
 
@@ -377,7 +379,7 @@ def on_seen(ghost: Ghost, poll: Poll, sight: Sight) -> Ghost:
             return on_end(ghost)
     is_stopped = sight is Sight.STOPPED
     # A stopped process leaves a stopped remnant, which no report of the body would continue.
-    if ghost.status is not None or (is_stopped and ghost.kind is Kind.REMNANT):
+    if ghost.status is not None or (is_stopped and ghost.kind is GhostKind.REMNANT):
         return ghost.do(Do.WAKE) if is_stopped else ghost
     return ghost if ghost.change is None else _follow_change(ghost, is_stopped=is_stopped)
 
@@ -388,14 +390,14 @@ def _follow_change(ghost: Ghost, *, is_stopped: bool) -> Ghost:
     if ghost.change == CONTINUED:
         runs = ghost.connected and not ghost.stops
         # A placeholder that runs may seem stopped to its parent (process/stops.py).
-        if is_stopped or (runs and ghost.kind is Kind.PLACEHOLDER):
+        if is_stopped or (runs and ghost.kind is GhostKind.PLACEHOLDER):
             return on_resume(followed)
         return followed if runs else ghost
     if is_stopped or ghost.stops:
         return followed
     if not ghost.connected:
         return ghost
-    stop = Tell(Order.STATE, number=ghost.serial + 1, value=ghost.change or 0)
+    stop = TellGhost(GhostOrder.STATE, number=ghost.serial + 1, value=ghost.change or 0)
     return _order(replace(followed, serial=stop.number, stops=stop.number), stop)
 
 
@@ -411,14 +413,14 @@ def on_awake(ghost: Ghost, number: int) -> Ghost:
 
 def on_signal(ghost: Ghost, number: int, got: Got) -> Ghost:
     """The ghost has received a signal, which it repeats to each ssid until the body has it."""
-    if ghost.kind is not Kind.GHOST:
-        return _order(ghost, Tell(Order.TAKEN, number=number))
+    if ghost.kind is not GhostKind.GHOST:
+        return _order(ghost, TellGhost(GhostOrder.TAKEN, number=number))
     return _post(ghost, messages.SignalBody(ghost.id, got, number))
 
 
 def on_orphan(ghost: Ghost) -> Ghost:
     """The ghost's parent has ended."""
-    return _post(ghost, messages.OrphanBody(ghost.id)) if ghost.kind is Kind.GHOST else ghost
+    return _post(ghost, messages.OrphanBody(ghost.id)) if ghost.kind is GhostKind.GHOST else ghost
 
 
 def on_fork(ghost: Ghost, pid: int, start_time: int) -> Ghost:
@@ -431,27 +433,27 @@ def on_end(ghost: Ghost) -> Ghost:
     """The process has ended. If the ghost was killed, then the body is killed."""
     if not ghost.lives:
         return ghost
-    if ghost.kind is Kind.PLACEHOLDER:
-        return _bury(ghost, Phase.ZOMBIE).do(Do.AWAIT_REAPED)
-    is_due = ghost.kind is Kind.GHOST and ghost.over
-    return _bury(ghost, Phase.DEAD, () if is_due else [ghost.node])
+    if ghost.kind is GhostKind.PLACEHOLDER:
+        return _bury(ghost, GhostPhase.ZOMBIE).do(Do.AWAIT_REAPED)
+    is_due = ghost.kind is GhostKind.GHOST and ghost.over
+    return _bury(ghost, GhostPhase.DEAD, () if is_due else [ghost.node])
 
 
 def on_kill(ghost: Ghost) -> Ghost:
     """The ghost is not needed any more, and no node is to hear of its end."""
-    return _bury(ghost, Phase.KILLED).do(Do.KILL, Do.AWAIT_REAPED)
+    return _bury(ghost, GhostPhase.KILLED).do(Do.KILL, Do.AWAIT_REAPED)
 
 
 def on_reaped(ghost: Ghost, here: int) -> Ghost:
     """The ghost's PID is free. A child that has moved also has a ghost at its home."""
-    if ghost.phase is not Phase.ZOMBIE:
-        return on_forget(ghost) if ghost.phase is Phase.KILLED else ghost
-    return _bury(ghost, Phase.DEAD, sorted({ghost.below, origin_of(ghost.pid)} - {0, here}))
+    if ghost.phase is not GhostPhase.ZOMBIE:
+        return on_forget(ghost) if ghost.phase is GhostPhase.KILLED else ghost
+    return _bury(ghost, GhostPhase.DEAD, sorted({ghost.below, origin_of(ghost.pid)} - {0, here}))
 
 
 def on_forget(ghost: Ghost) -> Ghost:
     """The process has not become a ghost after all, or its command has not been started."""
-    return _bury(ghost, Phase.GONE)
+    return _bury(ghost, GhostPhase.GONE)
 
 
 # -- the body ------------------------------------------------------------------------------------
@@ -462,13 +464,13 @@ def on_answer(ghost: Ghost, send: Send, answer: object) -> Ghost:
     if send is not ghost.sent:
         return ghost
     ghost, request = replace(ghost, sent=None), send.request
-    if ghost.phase is Phase.DEAD:
+    if ghost.phase is GhostPhase.DEAD:
         return replace(ghost, notify=ghost.notify[1:])
     if ghost.has_moved and not answer:
         return ghost  # the request follows the body
     ghost = replace(ghost, outbox=ghost.outbox[1:])
     if isinstance(request, messages.SignalBody):
-        return _order(ghost, Tell(Order.TAKEN, number=request.once))
+        return _order(ghost, TellGhost(GhostOrder.TAKEN, number=request.once))
     return ghost
 
 
@@ -512,7 +514,9 @@ def on_close(ghost: Ghost, sender: int, fd: int) -> Ghost:
     if not ghost.is_used_by(sender):
         return ghost
     ghost = replace(ghost, users=ghost.users.close(sender, fd))
-    return _ask_alone(_order(ghost, Tell(Order.CLOSE, fd)) if ghost.users.is_unused(fd) else ghost)
+    return _ask_alone(
+        _order(ghost, TellGhost(GhostOrder.CLOSE, fd)) if ghost.users.is_unused(fd) else ghost
+    )
 
 
 def on_users_end(ghost: Ghost, sender: int) -> Ghost:
@@ -524,8 +528,8 @@ def on_users_end(ghost: Ghost, sender: int) -> Ghost:
 
 def _ask_alone(ghost: Ghost) -> Ghost:
     """Have an unused remnant report if it has no children either."""
-    is_unused = ghost.kind is Kind.REMNANT and ghost.users.gone
-    return _order(ghost, Tell(Order.REAP)) if is_unused else ghost
+    is_unused = ghost.kind is GhostKind.REMNANT and ghost.users.gone
+    return _order(ghost, TellGhost(GhostOrder.REAP)) if is_unused else ghost
 
 
 def on_recall(ghost: Ghost, source: int, here: int, left: Collection[int]) -> Ghost:
@@ -536,12 +540,12 @@ def on_recall(ghost: Ghost, source: int, here: int, left: Collection[int]) -> Gh
 def on_home(ghost: Ghost, move: str) -> Ghost:
     """The connected ghost is to become its body, and to leave a fork for other nodes' users."""
     if not ghost.users.others:
-        return on_forget(ghost).do(Tell(Order.HOME, data=move.encode()))
+        return on_forget(ghost).do(TellGhost(GhostOrder.HOME, data=move.encode()))
     data = f"{move}\0{','.join(map(str, sorted(ghost.users.kept)))}".encode()
     ghost = replace(
         ghost, users=replace(ghost.users, ended=True), dismissal=Dismissal.FORK, change=None
     )
-    return _order(ghost, Tell(Order.HOME, size=1, data=data))
+    return _order(ghost, TellGhost(GhostOrder.HOME, size=1, data=data))
 
 
 def make_again(ghost: Ghost) -> Ghost:
@@ -572,7 +576,7 @@ def on_child_stop(ghost: Ghost, child: int, status: int, count: int) -> Ghost:
 
 def on_reap(ghost: Ghost, child: int) -> Ghost:
     """The body has collected a child's end, or is not to hear of it."""
-    return _order(ghost, Tell(Order.REAP, number=child))
+    return _order(ghost, TellGhost(GhostOrder.REAP, number=child))
 
 
 def on_child_reaped(ghost: Ghost, child: int) -> Ghost:
@@ -594,7 +598,7 @@ def on_alone(ghost: Ghost) -> Ghost:
 
 def on_body_end(ghost: Ghost) -> Ghost:
     """A remnant's body has ended. Only processes on the body's node lose descriptors."""
-    return ghost.do(Do.KILL) if ghost.kind is Kind.REMNANT else ghost
+    return ghost.do(Do.KILL) if ghost.kind is GhostKind.REMNANT else ghost
 
 
 def on_parent_move(ghost: Ghost, node: int) -> Ghost:
@@ -607,7 +611,7 @@ def on_parent_move(ghost: Ghost, node: int) -> Ghost:
 
 def on_claim(ghost: Ghost, parent: int, below: int, end: int | None = None) -> Ghost:
     """A process arrives, and is going to wait for this remnant, or for a process yet unborn."""
-    ghost, kind = replace(on_doubt(ghost), former_end=end), Kind.PLACEHOLDER
+    ghost, kind = replace(on_doubt(ghost), former_end=end), GhostKind.PLACEHOLDER
     return replace(ghost, kind=kind, adopted=True, parent=parent, below=below, arrives=True)
 
 
@@ -646,4 +650,4 @@ def on_retire(ghost: Ghost, *, has_children: bool) -> Ghost:
     """The placeholder's parent has left or ended. A placeholder may also be a remnant."""
     if ghost.over or ghost.status is not None or (ghost.users.gone and not has_children):
         return on_kill(ghost)
-    return replace(ghost, kind=Kind.REMNANT, parent=0, below=0, arrives=False)
+    return replace(ghost, kind=GhostKind.REMNANT, parent=0, below=0, arrives=False)

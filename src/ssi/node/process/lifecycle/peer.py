@@ -12,11 +12,11 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 from ssi.node.process.lifecycle.effects import Do
-from ssi.node.process.lifecycle.table import Entry
+from ssi.node.process.lifecycle.table import TableEntry
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Peer(Entry):
+class GroupPeer(TableEntry):
     """ssid's record of another node, whose number is the ID."""
 
     SAVED = ("used",)
@@ -31,28 +31,28 @@ class Peer(Entry):
     """The number of this node's answers, each of which may make the other node forget."""
 
 
-def on_used(peer: Peer, numbers: Collection[int]) -> Peer:
+def on_used(peer: GroupPeer, numbers: Collection[int]) -> GroupPeer:
     """The other node has members of these groups and sessions."""
     return on_listed(replace(peer, recent=peer.recent.union(numbers)), peer.used)
 
 
-def on_ask(peer: Peer) -> Peer:
+def on_ask(peer: GroupPeer) -> GroupPeer:
     """This node asks which numbers the other node uses."""
     return replace(peer, recent=frozenset())
 
 
-def on_listed(peer: Peer, numbers: Collection[int]) -> Peer:
+def on_listed(peer: GroupPeer, numbers: Collection[int]) -> GroupPeer:
     """The other node has answered. A report may have overtaken the answer."""
     used = peer.recent.union(numbers)
     return peer if used == peer.used else replace(peer, used=used).do(Do.RESERVE)
 
 
-def on_list(peer: Peer, numbers: Collection[int]) -> Peer:
+def on_list(peer: GroupPeer, numbers: Collection[int]) -> GroupPeer:
     """This node answers that it uses these numbers."""
     return replace(peer, reported=peer.reported.intersection(numbers), listings=peer.listings + 1)
 
 
-def on_reported(peer: Peer, numbers: Collection[int], listings: int) -> Peer:
+def on_reported(peer: GroupPeer, numbers: Collection[int], listings: int) -> GroupPeer:
     """The other node has taken a report, which this node sent after `listings` answers."""
     if listings != peer.listings:
         return peer

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Self
 
 from ssi.node.process.lifecycle.effects import Do, Poll
-from ssi.node.process.lifecycle.table import Boots, Cell, Entry
+from ssi.node.process.lifecycle.table import Boots, Cell, TableEntry
 
 LINGER_S = 30.0
 VISITORS = "visitors."
@@ -21,7 +21,7 @@ User = Cell[Any]
 """The cell of a body or of a stand-in."""
 
 
-class Phase(enum.Enum):
+class StandInPhase(enum.Enum):
     """The stage of a stand-in's life."""
 
     STARTING = enum.auto()
@@ -32,7 +32,7 @@ class Phase(enum.Enum):
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class StandIn(Entry):
+class StandIn(TableEntry):
     """ssid's record of one stand-in.
 
     The ID is the PID; VISITORS and `devices`; or for a substitute, a taken PID and its session.
@@ -49,7 +49,7 @@ class StandIn(Entry):
     parent: int = 0
     """The stand-in above; 0 for none."""
 
-    phase: Phase = Phase.STARTING
+    phase: StandInPhase = StandInPhase.STARTING
     users: frozenset[User] = frozenset()
     """The bodies and stand-ins that are forked from this stand-in, or join its group."""
     starting: frozenset[User] = frozenset()
@@ -61,16 +61,16 @@ class StandIn(Entry):
 
     @property
     def is_gone(self) -> bool:
-        return self.phase is Phase.GONE
+        return self.phase is StandInPhase.GONE
 
     @property
     def found_by(self) -> int:
-        return self.pid if self.phase in {Phase.LIVES, Phase.ENDING} else 0
+        return self.pid if self.phase in {StandInPhase.LIVES, StandInPhase.ENDING} else 0
 
     @property
     def is_settled(self) -> bool:
         """Whether it is certain that the stand-in exists, or that it does not."""
-        return self.phase in {Phase.LIVES, Phase.GONE}
+        return self.phase in {StandInPhase.LIVES, StandInPhase.GONE}
 
     @property
     def is_for_visitors(self) -> bool:
@@ -91,10 +91,10 @@ class StandIn(Entry):
         return f"standin.{self.id}"
 
     def advance(self, _: Boots | None) -> Self:
-        if self.phase is not Phase.LIVES or self.is_for_visitors:
+        if self.phase is not StandInPhase.LIVES or self.is_for_visitors:
             return self
         if self.doomed and not self.starting:
-            return replace(self, phase=Phase.ENDING).do(Do.END)
+            return replace(self, phase=StandInPhase.ENDING).do(Do.END)
         if self.users or self.linger:
             return self
         # A substitute keeps a number in use that its process may need here.
@@ -109,7 +109,7 @@ def on_place(one: StandIn, above: StandIn) -> StandIn:
 
 def on_connect(one: StandIn, pid: int) -> StandIn:
     """The stand-in has reported its children. A stand-in with any PID learns it thus."""
-    return replace(one, pid=one.pid or pid, phase=Phase.LIVES)
+    return replace(one, pid=one.pid or pid, phase=StandInPhase.LIVES)
 
 
 def on_use(one: StandIn, user: User, *, starts: bool) -> StandIn:
@@ -145,14 +145,18 @@ def on_timeout(one: StandIn, linger: Poll) -> StandIn:
 
 def on_kill(one: StandIn) -> StandIn:
     """The stand-in is to end at once, or has been killed."""
-    return replace(one, phase=Phase.ENDING).do(Do.END) if one.phase is Phase.LIVES else one
+    return (
+        replace(one, phase=StandInPhase.ENDING).do(Do.END)
+        if one.phase is StandInPhase.LIVES
+        else one
+    )
 
 
 def on_survive(one: StandIn) -> StandIn:
     """The stand-in cannot be killed. ssid tries again once it has lingered."""
-    return replace(one, phase=Phase.LIVES, doomed=False, linger=None)
+    return replace(one, phase=StandInPhase.LIVES, doomed=False, linger=None)
 
 
 def on_end(one: StandIn, failure: str = "") -> StandIn:
     """The stand-in has ended, has failed to start, or becomes its arriving process."""
-    return replace(one, phase=Phase.GONE, failure=failure)
+    return replace(one, phase=StandInPhase.GONE, failure=failure)

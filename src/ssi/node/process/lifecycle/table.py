@@ -19,7 +19,7 @@ Boots = Mapping[int, str]
 
 
 @dataclasses.dataclass(frozen=True, eq=False, repr=False)
-class Entry:
+class TableEntry:
     """The base of records."""
 
     SAVED: ClassVar[tuple[str, ...]]
@@ -62,7 +62,7 @@ class Entry:
         return {name: getattr(self, name) for name in ("id", "boot", *self.SAVED)}
 
 
-R = TypeVar("R", bound=Entry)
+R = TypeVar("R", bound=TableEntry)
 P = ParamSpec("P")
 
 
@@ -90,7 +90,7 @@ class Cell(Generic[R]):
         self.now = record
 
 
-class Table(Generic[R]):
+class RecordTable(Generic[R]):
     """The records of one kind. No record changes: an event puts a new record into its cell.
 
     A cell and the indexes have changed before the first effect of an event is carried out.

@@ -6,7 +6,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterable
 
-from ssi.node.process.lifecycle.body import Body, Phase
+from ssi.node.process.lifecycle.body import Body, BodyPhase
 from ssi.node.process.lifecycle.ghost import Ghost
 
 UNBORN = 0
@@ -45,9 +45,9 @@ def find_transit(
     """
     found = Transit.STARTING if ghost and ghost.starts else Transit.NONE
     for body in bodies:
-        if body.phase is Phase.STARTING and (body.pid == pid or (is_unknown and not body.pid)):
+        if body.phase is BodyPhase.STARTING and (body.pid == pid or (is_unknown and not body.pid)):
             found |= Transit.STARTING
-        elif body.pid == pid and body.phase is Phase.ARRIVING:
+        elif body.pid == pid and body.phase is BodyPhase.ARRIVING:
             found |= Transit.ARRIVING
         elif body.pid == pid and body.leaves:
             found |= Transit.FROZEN

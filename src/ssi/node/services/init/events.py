@@ -21,7 +21,7 @@ from ssi.common.errors import TimedOut
 from ssi.common.nodes import FEW
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.inittab import BEFORE
-from ssi.node.cluster.state.view import Event, EventDone, NodeState
+from ssi.node.cluster.state.view import EventDone, NodeEvent, NodeState
 from ssi.node.services.init.demand import is_through
 from ssi.node.services.init.jobs import Jobs
 
@@ -50,7 +50,7 @@ async def follow_events(cluster: Cluster, jobs: Jobs) -> None:
             await cluster.changes.wait()
 
 
-def _list_due(cluster: Cluster) -> tuple[Event, ...]:
+def _list_due(cluster: Cluster) -> tuple[NodeEvent, ...]:
     """Return the events, if this node has to run their scripts."""
     state = cluster.state
     if not state.view.events or not state.init.level:
@@ -61,7 +61,7 @@ def _list_due(cluster: Cluster) -> tuple[Event, ...]:
     return state.view.events
 
 
-async def _run_script(cluster: Cluster, jobs: Jobs, event: Event) -> None:
+async def _run_script(cluster: Cluster, jobs: Jobs, event: NodeEvent) -> None:
     if event.kind == "nodedown":
         cluster.set_state(event.node, NodeState.UCLEANUP, "rc.nodedown runs")
     script = f"/etc/rc.d/rc.{event.kind}"
@@ -70,7 +70,7 @@ async def _run_script(cluster: Cluster, jobs: Jobs, event: Event) -> None:
     await jobs.run_script(_key(event), argv, jobs.environment | numbers, f"{script} {event.node}")
 
 
-async def _handle(cluster: Cluster, jobs: Jobs, events: tuple[Event, ...]) -> None:
+async def _handle(cluster: Cluster, jobs: Jobs, events: tuple[NodeEvent, ...]) -> None:
     """Run the scripts of the first events, and record their ends."""
     clock, done = asyncio.get_running_loop().time, []
     until_s = clock() + (cluster.patience_s if cluster.size > FEW else 0.0)
@@ -91,7 +91,7 @@ async def _handle(cluster: Cluster, jobs: Jobs, events: tuple[Event, ...]) -> No
         jobs.forget(_key(event))
 
 
-def _key(event: Event) -> str:
+def _key(event: NodeEvent) -> str:
     return f"{PREFIX}{event.number}"
 
 

@@ -17,7 +17,7 @@ from ssi.node.base.smallfiles import replace_file
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.state.mounts import Mount, Mounts
 from ssi.node.services.mounts import fstab, kernel
-from ssi.node.userland.command import Command, start_in_userland
+from ssi.node.userland.command import HostCommand, start_in_userland
 from ssi.node.userland.launcher import Launcher, Program
 
 logger = logging.getLogger(__name__)
@@ -45,7 +45,7 @@ class LocalMounts:
         async def collect(name: str, data: bytes) -> None:
             output[name] += data
 
-        command = Command(collect, lambda _: asyncio.sleep(0))
+        command = HostCommand(collect, lambda _: asyncio.sleep(0))
         command.feed(b"")
         start = start_in_userland(self._launcher, Program(argv, {"PATH": OWN_PATH}, cwd))
         running = asyncio.create_task(command.run(start))

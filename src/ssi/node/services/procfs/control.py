@@ -25,7 +25,7 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import parse_node
 from ssi.node.base import fuse
 from ssi.node.base.caller import read_caller
-from ssi.node.base.fuse import Attributes, Entry, Op, Request
+from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
 from ssi.node.base.fusechannel import Readings
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.departures import Departures
@@ -57,7 +57,7 @@ class Control:
         self._begun: dict[tuple[int, int], _Begun] = {}
         """The moves, by moved process and writing thread."""
         self._readings = Readings[bytes]()
-        self.answers: Mapping[int, Callable[[Request, ControlPlace], Awaitable[bytes]]] = {
+        self.answers: Mapping[int, Callable[[FuseRequest, ControlPlace], Awaitable[bytes]]] = {
             Op.LOOKUP: self._look_up,
             Op.GETATTR: self._stat,
             Op.SETATTR: self._stat,
@@ -68,23 +68,23 @@ class Control:
         """Handlers that differ from the rest of /proc: each returns a body, or raises OSError."""
 
     @staticmethod
-    def entry_of(place: ControlPlace) -> Entry:
+    def entry_of(place: ControlPlace) -> FuseEntry:
         """Return the entry at `place`."""
         flags = fuse.UNSIZED if place.name == CANTMOVE else 0
-        return Entry(Attributes(place.node, _MODES[place.name], flags=flags), LONG_S, 0.0)
+        return FuseEntry(Attributes(place.node, _MODES[place.name], flags=flags), LONG_S, 0.0)
 
-    async def _look_up(self, request: Request, place: ControlPlace) -> bytes:
+    async def _look_up(self, request: FuseRequest, place: ControlPlace) -> bytes:
         return self.entry_of(place.child(request.name)).pack()
 
-    async def _stat(self, _: Request, place: ControlPlace) -> bytes:
+    async def _stat(self, _: FuseRequest, place: ControlPlace) -> bytes:
         return fuse.pack_attributes(self.entry_of(place).attributes, 0.0)
 
     # -- cantmove --------------------------------------------------------------------------------
 
-    async def _read(self, request: Request, place: ControlPlace) -> bytes:
+    async def _read(self, request: FuseRequest, place: ControlPlace) -> bytes:
         return await self._readings.read(request, lambda: self._find_obstacles(request, place.pid))
 
-    async def _find_obstacles(self, request: Request, pid: int) -> bytes:
+    async def _find_obstacles(self, request: FuseRequest, pid: int) -> bytes:
         try:
             found = await self._obstacles.ask(pid, read_caller(request.pid))
         except SsiError as error:
@@ -93,7 +93,7 @@ class Control:
 
     # -- goto ------------------------------------------------------------------------------------
 
-    async def _write(self, request: Request, place: ControlPlace) -> bytes:
+    async def _write(self, request: FuseRequest, place: ControlPlace) -> bytes:
         if place.name != GOTO:
             raise PermissionError(errno.EACCES, place.name)
         data = request.written
@@ -133,5 +133,5 @@ def _as_os_error(error: SsiError) -> OSError:
     return OSError(number, str(error))
 
 
-async def _list(_request: Request, _place: ControlPlace) -> bytes:
+async def _list(_request: FuseRequest, _place: ControlPlace) -> bytes:
     return b""

@@ -8,7 +8,7 @@ import os
 
 from ssi.node.base import fuse
 from ssi.node.base.caller import MAX_PID
-from ssi.node.base.fuse import Attributes, Entry, Op, Request
+from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
 from ssi.node.objects.mount import PROC
 from ssi.node.services.procfs.inodes import LINK, is_number, local_node
 from ssi.node.services.procfs.tree import LONG_S, ProcTree
@@ -35,7 +35,7 @@ def _describe(name: str) -> Attributes:
 class StockTree(ProcTree):
     """The cluster's /proc by the means of a stock kernel."""
 
-    async def answer(self, request: Request) -> bytes:
+    async def answer(self, request: FuseRequest) -> bytes:
         """Return the body of the answer; raises OSError."""
         name = _find_name(request.node)
         if name and request.op == Op.READLINK:
@@ -46,8 +46,8 @@ class StockTree(ProcTree):
             return fuse.pack_open(0, fuse.DIRECT_IO)  # most files have no size
         return await super().answer(request)
 
-    def _local(self, name: str, name_s: float) -> Entry:
+    def _local(self, name: str, name_s: float) -> FuseEntry:
         if not is_number(name):
             os.lstat(f"/proc/{name}")
             _list_names()[local_node(name)] = name  # a module may add an entry
-        return Entry(_describe(name), name_s, LONG_S)
+        return FuseEntry(_describe(name), name_s, LONG_S)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from ssi.node.base import fuse
 from ssi.node.base.caller import MAX_PID
-from ssi.node.base.fuse import Attributes, Entry, Op, Request
+from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
 from ssi.node.base.fusechannel import Channel, Readings, answer_by
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import HZ
@@ -64,7 +64,7 @@ PIDS = 1 << 32
 """The offset of PID 0 in a listing of the root. The system's entries come before."""
 
 
-async def _wants_local(request: Request) -> bool:
+async def _wants_local(request: FuseRequest) -> bool:
     """Return whether the caller has opted out."""
     if not request.pid:
         return False
@@ -107,30 +107,30 @@ class ProcTree:
             }
         )
 
-    async def answer(self, request: Request) -> bytes:
+    async def answer(self, request: FuseRequest) -> bytes:
         """Return the body of the answer; raises OSError."""
         place = control_of(request.node)
         if place and request.op in self._control.answers:
             return await self._control.answers[request.op](request, place)
         return await self._answer(request)
 
-    async def _answer_lookup(self, request: Request) -> bytes:
+    async def _answer_lookup(self, request: FuseRequest) -> bytes:
         place = place_of(request.node)
         if place and not place.name and request.name not in NAMES:
             # ps looks for a `ctty` in every directory.
             return fuse.pack_nothing(LONG_S)
         return (await self._look_up(request)).pack()
 
-    async def _answer_read(self, request: Request) -> bytes:
+    async def _answer_read(self, request: FuseRequest) -> bytes:
         return await self._readings.read(request, lambda: self._read(request))
 
-    async def _read_link(self, request: Request) -> bytes:
+    async def _read_link(self, request: FuseRequest) -> bytes:
         place, node, _ = self._find(request.node)
         if place.name in {GOTO, CANTMOVE}:
             return link_of(place, request.pid)
         return await ask_file(self._ics, node, place, request.uid)
 
-    async def _open(self, request: Request) -> bytes:
+    async def _open(self, request: FuseRequest) -> bytes:
         local = request.node == fuse.ROOT and await _wants_local(request)
         return fuse.pack_open(LOCAL if local else CLUSTER)
 
@@ -175,7 +175,7 @@ class ProcTree:
 
     # -- attributes ------------------------------------------------------------------------------
 
-    def _local(self, name: str, name_s: float) -> Entry:
+    def _local(self, name: str, name_s: float) -> FuseEntry:
         if is_number(name):
             mode = DIRECTORY
         elif name in self._modes:
@@ -183,9 +183,9 @@ class ProcTree:
         else:
             mode = self._modes[name] = os.lstat(f"/proc/{name}").st_mode
         attributes = Attributes(local_node(name), mode, flags=fuse.ELSEWHERE)
-        return Entry(attributes, name_s, LONG_S)
+        return FuseEntry(attributes, name_s, LONG_S)
 
-    def _foreign(self, place: ProcPath, node: int, row: ProcRow) -> Entry:
+    def _foreign(self, place: ProcPath, node: int, row: ProcRow) -> FuseEntry:
         """Return the entry for a place of a foreign process."""
         # Unlike the start time in stat, this time can be before this node's boot.
         ticks = row.start + self._table.shift_of(node)
@@ -204,9 +204,9 @@ class ProcTree:
             max(0, int(boot_time() + ticks / HZ)) * fuse.NANO,
             flags,
         )
-        return Entry(attributes, name_s, attributes_s, row.start)
+        return FuseEntry(attributes, name_s, attributes_s, row.start)
 
-    async def _look_up(self, request: Request) -> Entry:
+    async def _look_up(self, request: FuseRequest) -> FuseEntry:
         name = request.name
         if request.node == fuse.ROOT and name == CONTROL:
             return self._control.entry_of(ControlPlace())
@@ -216,7 +216,7 @@ class ProcTree:
             if f"{SYSVIPC}/{name}" not in TABLES:
                 raise FileNotFoundError(errno.ENOENT, name)
             number = system_node(f"{SYSVIPC}/{name}")
-            return Entry(Attributes(number, FILES, flags=fuse.UNSIZED))
+            return FuseEntry(Attributes(number, FILES, flags=fuse.UNSIZED))
         directory, node, row = self._find(request.node)
         place = directory.child(name)
         if place.number >= 0 and not place.below:
@@ -227,13 +227,13 @@ class ProcTree:
                 raise FileNotFoundError(errno.ENOENT, name)
         return self._foreign(place, node, row)
 
-    async def _look_up_in_root(self, request: Request, name: str) -> Entry:
+    async def _look_up_in_root(self, request: FuseRequest, name: str) -> FuseEntry:
         if name in {*SYSTEM, SYSVIPC}:
             if await _wants_local(request):
                 return self._local(name, 0.0)
             if name == SYSVIPC:
-                return Entry(Attributes(system_node(name), DIRECTORY))
-            return Entry(Attributes(system_node(name), FILES, flags=fuse.UNSIZED))
+                return FuseEntry(Attributes(system_node(name), DIRECTORY))
+            return FuseEntry(Attributes(system_node(name), FILES, flags=fuse.UNSIZED))
         if not is_number(name):
             return self._local(name, LONG_S)
         pid = int(name)
@@ -247,7 +247,7 @@ class ProcTree:
                 return self._foreign(ProcPath(pid), *found) if found else self._local(name, 0.0)
         raise FileNotFoundError(errno.ENOENT, name)
 
-    async def _stat(self, request: Request) -> bytes:
+    async def _stat(self, request: FuseRequest) -> bytes:
         if request.node == fuse.ROOT:
             return fuse.pack_attributes(Attributes(fuse.ROOT, DIRECTORY), LONG_S)
         if name := system_of(request.node):
@@ -264,7 +264,7 @@ class ProcTree:
 
     # -- content ---------------------------------------------------------------------------------
 
-    async def _read(self, request: Request) -> bytes:
+    async def _read(self, request: FuseRequest) -> bytes:
         if name := system_of(request.node):
             return await self._system.read(name)
         place, node, row = self._find(request.node)
@@ -272,7 +272,7 @@ class ProcTree:
             return self._render(place, node, row)
         return await ask_file(self._ics, node, place, request.uid)
 
-    async def _list(self, request: Request) -> bytes:
+    async def _list(self, request: FuseRequest) -> bytes:
         handle, offset, size = request.reading
         if request.node == fuse.ROOT:
             if offset == 0 and handle == CLUSTER:

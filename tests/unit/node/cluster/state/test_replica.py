@@ -14,11 +14,11 @@ from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, decode, encode
 from ssi.node.cluster.state.replica import (
     Ask,
-    Do,
     Encoder,
     GroupMessage,
-    Poll,
+    Proposal,
     Receipt,
+    ReceiptPoll,
     Replica,
     Seen,
     Snapshot,
@@ -206,7 +206,7 @@ class Cluster(RuleBasedStateMachine):
         self.numbers += 1
         node = self.nodes[n]
         node.operations += 1
-        message = encode(Do(node.run, node.operations, make_operation(self.numbers)))
+        message = encode(Proposal(node.run, node.operations, make_operation(self.numbers)))
         node.outstanding[node.operations] = message
         node.sent.append(message)
 
@@ -252,7 +252,7 @@ class Cluster(RuleBasedStateMachine):
             self.deliver_all()
             for n, replica in self.group.items():
                 self.send(n, replica.ask_again())
-        self.send(min(self.group), [Poll(frozenset(self.nodes), urgent=True)])
+        self.send(min(self.group), [ReceiptPoll(frozenset(self.nodes), urgent=True)])
         self.deliver_all()
         assert all(replica.known for replica in self.group.values())
         assert not any(node.outstanding for node in self.nodes.values())
@@ -336,7 +336,7 @@ def test_a_joiner_skips_an_invalid_operation_as_the_others_do() -> None:
     cluster.start_daemon(2)
     cluster.deliver_from(2)
     # Node 1 has made its answer; both operations overtake the answer.
-    invalid, valid = Do(1, 1, make_operation(-1)), Do(1, 2, make_operation(7))
+    invalid, valid = Proposal(1, 1, make_operation(-1)), Proposal(1, 2, make_operation(7))
     with pytest.raises(ProtocolError):
         cluster.group[1].deliver(1, invalid)
     for n, message in (2, invalid), (2, valid), (1, valid):
@@ -368,7 +368,7 @@ def test_refuses(message: Message) -> None:
 def test_the_encoder_writes_what_the_wire_writes() -> None:
     encoder, known = Encoder(), Snapshot(State(), 0, {})
     for number in 1, 2:
-        known = known.apply(1, Do(1, number, make_operation(number)))
+        known = known.apply(1, Proposal(1, number, make_operation(number)))
         assert encoder.encode(known) == encode(known)
 
 

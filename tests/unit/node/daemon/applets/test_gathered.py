@@ -12,7 +12,15 @@ from hypothesis import strategies as st
 
 from ssi.common.errors import UsageError
 from ssi.node.daemon.applets import gathered
-from ssi.node.daemon.applets.gathered import Folded, Json, LineSplitter, Live, Outcome, Reader, fold
+from ssi.node.daemon.applets.gathered import (
+    Folded,
+    Json,
+    LineSplitter,
+    Live,
+    NodeOutcome,
+    Reader,
+    fold,
+)
 from ssi.node.daemon.applets.onall import make_command
 from ssi.node.userland.local import Output
 
@@ -32,7 +40,7 @@ class Paper(Output):
 
 
 def show(
-    reader: Reader, *pieces: tuple[int, str, bytes], ends: dict[int, Outcome] | None = None
+    reader: Reader, *pieces: tuple[int, str, bytes], ends: dict[int, NodeOutcome] | None = None
 ) -> None:
     async def run() -> None:
         for node, name, data in pieces:
@@ -73,7 +81,12 @@ def test_alike_is_shown_once() -> None:
 
 def test_folded() -> None:
     paper = Paper()
-    ends = {1: Outcome(0), 2: Outcome(3), 3: Outcome(3), 4: Outcome(255, "node4 was lost")}
+    ends = {
+        1: NodeOutcome(0),
+        2: NodeOutcome(3),
+        3: NodeOutcome(3),
+        4: NodeOutcome(255, "node4 was lost"),
+    }
     show(
         Folded(paper),
         (1, "stdout", b"a"),
@@ -114,7 +127,7 @@ def test_live() -> None:
 def test_json_cuts_what_is_too_much(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gathered, "NODE_MOST", 5)
     paper = Paper()
-    ends = {1: Outcome(0), 2: Outcome(255, "node2 was lost")}
+    ends = {1: NodeOutcome(0), 2: NodeOutcome(255, "node2 was lost")}
     show(Json(paper), (1, "stdout", b"123456"), (1, "stderr", b"\xff"), ends=ends)
     assert json.loads(paper.out) == [
         {

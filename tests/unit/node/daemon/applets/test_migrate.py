@@ -12,13 +12,13 @@ from types import SimpleNamespace
 import pytest
 
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.move.members import Kind
+from ssi.node.migration.move.members import SetKind
 from support.local import Serving, serving
 
 GROUP, EMPTY, KEPT, GONE = 40000, 50000, 40002, 40003
 MEMBERS = {
-    (Kind.GROUP, GROUP): (GROUP, 40001, KEPT, GONE, os.getpid()),
-    (Kind.SESSION, GROUP): (GROUP, 40001),
+    (SetKind.GROUP, GROUP): (GROUP, 40001, KEPT, GONE, os.getpid()),
+    (SetKind.SESSION, GROUP): (GROUP, 40001),
 }
 
 
@@ -42,7 +42,7 @@ class Nodes:
         """Return the obstacles of a process."""
         return ["it is kept", "twice"] if pid == KEPT else []
 
-    async def find(self, kind: Kind, number: int) -> Sequence[int]:
+    async def find(self, kind: SetKind, number: int) -> Sequence[int]:
         """Return the processes of a group or session."""
         return MEMBERS.get((kind, number), ())
 

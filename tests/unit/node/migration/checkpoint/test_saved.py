@@ -17,21 +17,21 @@ from ssi.common.errors import ProtocolError
 from ssi.node.base.caller import Caller
 from ssi.node.migration.checkpoint import saved
 from ssi.node.migration.checkpoint.restarts import check_rights, lower_limits
-from ssi.node.migration.checkpoint.saved import BadFile, Saved, Source
+from ssi.node.migration.checkpoint.saved import BadFile, SavedProcess, Source
 from ssi.node.migration.criu import rewrite
-from ssi.node.migration.criu.clocks import Clocks
+from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
+from ssi.node.migration.criu.images import COMMON_MAGIC, CriuImage, Fields
 from ssi.node.migration.criu.rewrite import FileType, list_files
 from ssi.node.migration.files import belongings
-from ssi.node.migration.files.belongings import Belongings, File
+from ssi.node.migration.files.belongings import Belongings, NamedFile
 from support.children import running
 
 KEY = b"k" * 32
-PROGRAM = File("/bin/sleep", "1:aa", "100755 0 0", 5, 7)
-DATA = File("/srv/data", "1:bb", "100644 0 0", 5, 7, writable=True)
+PROGRAM = NamedFile("/bin/sleep", "1:aa", "100755 0 0", 5, 7)
+DATA = NamedFile("/srv/data", "1:bb", "100644 0 0", 5, 7, writable=True)
 OWN = Belongings(PROGRAM, PROGRAM, {0: None, 3: DATA}, [(4096, 8192, PROGRAM)])
-SAVED = Saved(
+SAVED = SavedProcess(
     100000,
     [100000, 100001],
     ["sleep", "9"],
@@ -43,7 +43,7 @@ SAVED = Saved(
     "7.2",
     ["sse"],
     10,
-    Clocks(1, 2, 3),
+    ClockReadings(1, 2, 3),
     [(5, 0)],
     OWN,
 )
@@ -58,14 +58,14 @@ def write(directory: Path, key: bytes = KEY) -> bytes:
     return head + b"first" + b"second" * 1000
 
 
-def read(data: bytes, directory: Path, piece: int = 700) -> Saved:
+def read(data: bytes, directory: Path, piece: int = 700) -> SavedProcess:
     """Return a file's description, and unpack its images into a directory."""
     pieces = [data[at : at + piece] for at in range(0, len(data), piece)]
 
     async def give() -> bytes:
         return pieces.pop(0) if pieces else b""
 
-    async def receive() -> Saved:
+    async def receive() -> SavedProcess:
         source = Source(give)
         found = await saved.receive_head(source, KEY)
         await saved.receive_images(source, found, directory)
@@ -115,7 +115,7 @@ def test_another_clusters_is_refused_before_its_images(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["../a.img", "a", "/x.img"])
 def test_images_stay_in_their_directory(name: str) -> None:
     with pytest.raises(ProtocolError):
-        saved.Image(name, 1, "")
+        saved.SavedImage(name, 1, "")
 
 
 def test_the_key_is_made_once_and_for_root(tmp_path: Path) -> None:
@@ -170,10 +170,10 @@ def test_which_files_may_have_changed(tmp_path: Path, monkeypatch: pytest.Monkey
     status = (tmp_path / "read").stat()
     rights = f"{status.st_mode:o} {status.st_uid} {status.st_gid}"
     changed = status.st_mtime_ns
-    only_read = File("/read", "x", rights, 3, changed)
-    log = File("/log", "x", rights, 2, 0, writable=True)
+    only_read = NamedFile("/read", "x", rights, 3, changed)
+    log = NamedFile("/log", "x", rights, 2, 0, writable=True)
 
-    def find(program: File, data: File) -> dict[str, int]:
+    def find(program: NamedFile, data: NamedFile) -> dict[str, int]:
         return belongings.find_sizes(Belongings(program, program, {1: data}, []))
 
     assert find(only_read, log) == {"/log": 3}
@@ -235,7 +235,7 @@ def message(**values: int | Fields) -> Fields:
 
 def put(path: Path, *entries: Fields) -> None:
     path.write_bytes(COMMON_MAGIC.to_bytes(4, "little") + bytes(4))
-    image = Image(path)
+    image = CriuImage(path)
     image.entries.extend(entries)
     image.save()
 
@@ -261,5 +261,5 @@ def test_each_standard_descriptor_gets_its_own_entry(tmp_path: Path) -> None:
         5: (3, external),
         6: (4, FileType.REGULAR),
     }
-    details = [Fields(one.text(15)).number(1) for one in Image(tmp_path / "files.img").entries]
+    details = [Fields(one.text(15)).number(1) for one in CriuImage(tmp_path / "files.img").entries]
     assert details == [3, 0, 5, 6]

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from ssi.common.errors import ProtocolError
 from ssi.node.base.waiting import wait_until
-from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict, parse_request
+from ssi.node.migration.criu.barrier import Barrier, PluginAnswer, Question, Verdict, parse_request
 
 DEADLINE_S = 20.0
 REQUEST = struct.Struct("=Ii32s")
@@ -69,11 +69,11 @@ def test_a_question_is_answered_with_a_descriptor(path: Path) -> None:
         async with serving(path) as barrier:
             heard = []
 
-            async def answer(question: Question, number: int, asker: int) -> Answer:
+            async def answer(question: Question, number: int, asker: int) -> PluginAnswer:
                 heard.append((question, number, asker))
                 fd = os.memfd_create("file")
                 os.write(fd, b"content")
-                return Answer(Verdict.CONTINUE, fd, ["a", "b c"], {"X": "1"})
+                return PluginAnswer(Verdict.CONTINUE, fd, ["a", "b c"], {"X": "1"})
 
             barrier.moves["abc"] = answer
             data, (fd,) = await ask(path, REQUEST.pack(Question.FILE, 7, b"abc"))

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common.errors import ProtocolError
-from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
+from ssi.node.migration.criu.images import COMMON_MAGIC, CriuImage, Fields
 
 NUMBERS = st.integers(1, 2**20)
 VALUES = st.integers(0, 2**64 - 1) | st.binary(max_size=300)
@@ -130,7 +130,7 @@ def test_a_file_stays(tmp_path: Path, bodies: list[list[tuple[int, int | bytes]]
     path = tmp_path / "core-1.img"
     data = image(*map(encode, bodies))
     path.write_bytes(data)
-    found = Image(path)
+    found = CriuImage(path)
     assert [entry.dump() for entry in found.entries] == list(map(encode, bodies))
     found.save()
     assert path.read_bytes() == data
@@ -148,11 +148,11 @@ def test_a_file_that_ends_early_is_refused(
     path = tmp_path / "files.img"
     path.write_bytes(whole[:length])
     with pytest.raises(ProtocolError):
-        Image(path)
+        CriuImage(path)
 
 
 def test_another_file_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "files.img"
     path.write_bytes(b"#!/bin/sh\nexit\n")
     with pytest.raises(ProtocolError, match=r"files\.img is no image"):
-        Image(path)
+        CriuImage(path)

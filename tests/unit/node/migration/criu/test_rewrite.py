@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from ssi.node.migration.criu import rewrite
-from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
+from ssi.node.migration.criu.images import COMMON_MAGIC, CriuImage, Fields
 from ssi.node.migration.criu.rewrite import FileType
 
 
@@ -23,13 +23,13 @@ def message(**values: int | bytes | Fields) -> Fields:
 
 def write(path: Path, *entries: Fields) -> None:
     path.write_bytes(struct.pack("=II", COMMON_MAGIC, 1))
-    found = Image(path)
+    found = CriuImage(path)
     found.entries.extend(entries)
     found.save()
 
 
 def read(path: Path) -> list[bytes]:
-    return [entry.dump() for entry in Image(path).entries]
+    return [entry.dump() for entry in CriuImage(path).entries]
 
 
 def core() -> Fields:
@@ -65,7 +65,7 @@ def test_files_that_stay_are_the_plugins(tmp_path: Path) -> None:
     )
     write(tmp_path / "tty-info.img")
     rewrite.make_external(tmp_path, {2, 3, 4})
-    files = {entry.number(2): entry for entry in Image(tmp_path / "files.img").entries}
+    files = {entry.number(2): entry for entry in CriuImage(tmp_path / "files.img").entries}
     assert files[1].dump() == regular.dump()
     assert files[4].dump() == ours.dump()
     for number, details in (2, 18), (3, 19):
@@ -85,7 +85,7 @@ def test_half_a_pair_is_the_plugins_and_the_other_half_nobodys(tmp_path: Path) -
     write(tmp_path / "files.img", half, whole, of_another)
     write(tmp_path / "fdinfo-2.img", message(_1=2, _2=0, _3=FileType.UNIX, _4=5))
     rewrite.make_external(tmp_path, {2})
-    files = {entry.number(2): entry for entry in Image(tmp_path / "files.img").entries}
+    files = {entry.number(2): entry for entry in CriuImage(tmp_path / "files.img").entries}
     assert set(files) == {2, 3}
     assert files[3].dump() == whole.dump()
     assert files[2].number(1) == FileType.EXTERNAL
@@ -99,7 +99,7 @@ def test_the_filter_stays_behind(tmp_path: Path) -> None:
     write(tmp_path / "core-1.img", core())
     rewrite.free_from_node(tmp_path)
     assert not (tmp_path / "seccomp.img").exists()
-    (entry,) = Image(tmp_path / "core-1.img").entries
+    (entry,) = CriuImage(tmp_path / "core-1.img").entries
     assert entry.text(3) == message(_1=1).dump()
     assert entry.text(5) == message(_1=7).dump()
 

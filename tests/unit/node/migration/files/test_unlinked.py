@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
+from ssi.node.migration.criu.images import COMMON_MAGIC, CriuImage, Fields
 from ssi.node.migration.criu.rewrite import FileType
 from ssi.node.migration.files import unlinked
 from ssi.node.userland.rootfiles import identify
@@ -23,7 +23,7 @@ Entry = Mapping[int, int | bytes | Fields]
 
 def write(path: Path, *entries: Entry) -> None:
     path.write_bytes(COMMON_MAGIC.to_bytes(4, "little") + bytes(4))
-    image = Image(path)
+    image = CriuImage(path)
     image.entries = [Fields.of(entry) for entry in entries]
     image.save()
 
@@ -34,7 +34,7 @@ def regular(number: int, path: Path) -> Entry:
 
 
 def names(directory: Path) -> dict[int, str]:
-    files = Image(directory / "files.img").entries
+    files = CriuImage(directory / "files.img").entries
     return {one.number(2): os.fsdecode(Fields(one.text(3)).text(6)) for one in files}
 
 
@@ -79,7 +79,7 @@ def test_files_are_found_by_another_name_or_their_handle(tmp_path: Path, images:
         3: str(kept),
         5: "",
     }
-    (left,) = Image(images / "remap-fpath.img").entries
+    (left,) = CriuImage(images / "remap-fpath.img").entries
     assert left.number(1) == 3
 
 
@@ -88,13 +88,13 @@ def test_a_mapping_has_a_file_of_its_own(images: Path) -> None:
     write(images / "remap-fpath.img", {1: 1, 2: 0, 3: 1})
     mappings = [Fields.of({4: 1, 7: status}) for status in (OF_FILE, 0)]
     write(images / "mm-2.img", {12: 2})
-    memory = Image(images / "mm-2.img")
+    memory = CriuImage(images / "mm-2.img")
     for mapping in mappings:
         memory.entries[0].append(14, mapping)
     memory.save()
     unlinked.keep_mapped(images, {1})
     assert names(images) == {1: "/a", 2: "/b", 3: "/a"}
-    (entry,) = Image(images / "mm-2.img").entries
+    (entry,) = CriuImage(images / "mm-2.img").entries
     assert [one.number(4) for one in entry.inner(14)] == [3, 1]
     assert entry.number(12) == 2
-    assert [one.number(1) for one in Image(images / "remap-fpath.img").entries] == [1, 3]
+    assert [one.number(1) for one in CriuImage(images / "remap-fpath.img").entries] == [1, 3]

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from ssi.node.migration.criu.criu import FOLLOWING, TransferMode
-from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
+from ssi.node.migration.criu.images import COMMON_MAGIC, CriuImage, Fields
 from ssi.node.migration.criu.watched import Watched
 from ssi.node.migration.memory.pagers import (
     LEAST,
@@ -68,7 +68,7 @@ def test_what_the_dump_has_not_seen_is_added_once(tmp_path: Path) -> None:
     add_following(tmp_path, 7)
     added = [(0x20000, 1), (0x21000, 3), (0x24000, 1)]
     assert find_missing(image) == [(0x5000, 3), (0x9000, 1), *added]
-    assert [one.number(1) for one in Image(image).entries][:2] == [1, 0x3000]
+    assert [one.number(1) for one in CriuImage(image).entries][:2] == [1, 0x3000]
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from ssi.common.errors import ProtocolError
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.endpoints import Endpoints
 from ssi.node.cluster.ics.landing import Landing
-from ssi.node.migration.criu.images import Image
+from ssi.node.migration.criu.images import CriuImage
 from ssi.node.migration.memory import pages, transfer
 from support.ics import UNRESERVED, address
 
@@ -90,11 +90,11 @@ def test_pages_become_images(
         assert pages.receive(ours, tmp_path, expected).pages == 8
     assert (tmp_path / "pages-1.img").read_bytes() == first + second
     assert (tmp_path / "pages-2.img").read_bytes() == shared
-    start, *entries = Image(tmp_path / "pagemap-77.img").entries
+    start, *entries = CriuImage(tmp_path / "pagemap-77.img").entries
     assert start.number(1) == 1
     found = [tuple(entry.number(field) for field in (1, 2, 4)) for entry in entries]
     assert found == [(0x1000, 1, PRESENT), (0x5000, 9, LAZY), (0x9000, 5, PRESENT)]
-    start, *entries = Image(tmp_path / "pagemap-shmem-5.img").entries
+    start, *entries = CriuImage(tmp_path / "pagemap-shmem-5.img").entries
     assert (start.number(1), len(entries)) == (2, 1)
 
 
@@ -124,7 +124,7 @@ def test_pages_of_large_mappings_come_behind(
     together = sorted({**small, **large}.items())
     assert (tmp_path / "pages-1.img").read_bytes() == b"".join(data for _, data in together)
     assert (tmp_path / "pages-2.img").read_bytes() == shared
-    entries = Image(tmp_path / "pagemap-77.img").entries[1:]
+    entries = CriuImage(tmp_path / "pagemap-77.img").entries[1:]
     assert [entry.number(1) for entry in entries] == [at for at, _ in together]
 
 

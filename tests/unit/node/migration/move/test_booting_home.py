@@ -7,13 +7,13 @@ import pytest
 
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.handover import Handover
-from ssi.node.process.lifecycle.body import Body, Phase
+from ssi.node.process.lifecycle.body import Body, BodyPhase
 from ssi.node.process.lifecycle.table import Cell
 
 
 def check(*, booting, home=0, is_leaving=False, ghost_pid=0):
     rpc = SimpleNamespace(is_coming=lambda node: node == booting, is_leaving=is_leaving)
-    body = Body("a", home, 1, Phase.HERE, pid=40000, ghost_pid=ghost_pid)
+    body = Body("a", home, 1, BodyPhase.HERE, pid=40000, ghost_pid=ghost_pid)
     member = SimpleNamespace(pid=body.pid, body=Cell(body))
     Handover.check_home(SimpleNamespace(_rpc=rpc), member)
 

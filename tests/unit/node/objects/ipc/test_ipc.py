@@ -22,8 +22,7 @@ from ssi.node.objects.ipc.homes import IpcHomes, key_name, range_of
 from ssi.node.objects.ipc.requests import ANY, IpcKind, end_of
 from ssi.node.objects.ipc.routes import PorterRoutes
 from ssi.node.objects.ipc.tables import merge
-from ssi.node.porter.frames import Kind as FrameKind
-from ssi.node.porter.frames import RouteFlag
+from ssi.node.porter.frames import ObjectKind, RouteFlag
 from ssi.node.porter.opened import handle_of
 from ssi.node.porter.snapshots import ObjectSnapshot, Snapshots
 from support.operations import transmit
@@ -142,7 +141,7 @@ def put(directory: Path, version: int, owner: int = 1, number: int = OBJECT) -> 
 
 
 def test_objects_of_others_are_read(tmp_path: Path) -> None:
-    snapshots = Snapshots(FrameKind.IPC, tmp_path)
+    snapshots = Snapshots(ObjectKind.IPC, tmp_path)
     put(tmp_path, 3)
     put(tmp_path, 1, owner=2, number=OBJECT + 1)
     (tmp_path / f"5-{OBJECT:016x}.partial").write_bytes(b"")
@@ -163,7 +162,7 @@ def test_invalid_snapshots_are_refused(tmp_path: Path) -> None:
     with pytest.raises(ProtocolError):
         ObjectSnapshot.load(1, b"")
     (tmp_path / f"5-{OBJECT:016x}").write_bytes(b"x")
-    assert Snapshots(FrameKind.IPC, tmp_path).list_of(1) == []
+    assert Snapshots(ObjectKind.IPC, tmp_path).list_of(1) == []
 
 
 class FakePorter:
@@ -185,11 +184,11 @@ def test_the_porter_knows_where_objects_are(both: tuple[Objects, View]) -> None:
     porter = FakePorter()
     routes = PorterRoutes(porter)  # type: ignore[arg-type]
     routes.update(ipc)
-    nine, twenty = (handle_of(FrameKind.IPC, end_of(ANY, number)) for number in (9, 20))
+    nine, twenty = (handle_of(ObjectKind.IPC, end_of(ANY, number)) for number in (9, 20))
     assert porter.routes == {nine: ONE.owner, twenty: TWO.owner}
     moved = {f"1-{9 << 14}": TWO}
     routes.update(Objects({**ipc.homes, Table.RANGE: {"20": TWO}, Table.MOVED: moved}))
-    queue = handle_of(FrameKind.IPC, end_of(IpcKind.QUEUE, 9 << 14))
+    queue = handle_of(ObjectKind.IPC, end_of(IpcKind.QUEUE, 9 << 14))
     assert porter.routes == {queue: TWO.owner, twenty: TWO.owner}
 
 

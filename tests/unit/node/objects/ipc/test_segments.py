@@ -19,7 +19,7 @@ def test_stray_files_are_removed_once_the_state_is_known_again(tmp_path, monkeyp
     monkeypatch.setattr(cluster_module, "SAVED", tmp_path / "state.json")
     monkeypatch.setattr(cluster_module, "set_view", lambda _: None)
     monkeypatch.setattr(segments, "SYSROOT", tmp_path)
-    monkeypatch.setattr(segments, "Device", lambda: SimpleNamespace(list=list))
+    monkeypatch.setattr(segments, "IpcDevice", lambda: SimpleNamespace(list=list))
     stray = tmp_path / "cluster/sysv.abc/7-1"
     stray.parent.mkdir(parents=True)
     stray.touch()

@@ -12,7 +12,7 @@ import pytest
 
 from ssi.common.errors import ProtocolError
 from ssi.node.migration.obstacles import sockets
-from ssi.node.objects.relay.saved import RCV_SHUTDOWN, SEND_SHUTDOWN, Flag, Saved
+from ssi.node.objects.relay.saved import RCV_SHUTDOWN, SEND_SHUTDOWN, RelayFlag, SavedSocket
 
 
 def test_unread_bytes_come_first(tmp_path: Path) -> None:
@@ -20,11 +20,11 @@ def test_unread_bytes_come_first(tmp_path: Path) -> None:
     with near, far:
         far.send(b"unread ")
         size = near.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)
-        saved = Saved(Flag.OUT_SHUT, 1, 2, incoming=b"behind", outgoing=b"out")
+        saved = SavedSocket(RelayFlag.OUT_SHUT, 1, 2, incoming=b"behind", outgoing=b"out")
         saved.take(near, 0)
         saved.write(tmp_path / "state")
-        assert Saved.read(tmp_path / "state") == Saved(
-            Flag.OUT_SHUT, 1, 2, socket.SOCK_STREAM, size, b"unread behind", b"out"
+        assert SavedSocket.read(tmp_path / "state") == SavedSocket(
+            RelayFlag.OUT_SHUT, 1, 2, socket.SOCK_STREAM, size, b"unread behind", b"out"
         )
         # If the process stays, it finds all as it was.
         assert near.recv(100) == b"unread "
@@ -33,15 +33,15 @@ def test_unread_bytes_come_first(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("flags", "halves", "then"),
     [
-        (0, RCV_SHUTDOWN, Flag.IN_BROKEN),
-        (Flag.FAR_ENDED, RCV_SHUTDOWN, Flag.FAR_ENDED),
+        (0, RCV_SHUTDOWN, RelayFlag.IN_BROKEN),
+        (RelayFlag.FAR_ENDED, RCV_SHUTDOWN, RelayFlag.FAR_ENDED),
         (0, SEND_SHUTDOWN, 0),
     ],
 )
 def test_a_half_that_the_process_has_shut(flags: int, halves: int, then: int) -> None:
     near, far = socket.socketpair()
     with near, far:
-        saved = Saved(Flag(flags))
+        saved = SavedSocket(RelayFlag(flags))
         saved.take(near, halves)
         assert saved.flags == then
         assert saved.is_empty
@@ -51,16 +51,20 @@ def test_the_creator_of_a_pair_is_saved() -> None:
     near, far = socket.socketpair()
     with near, far:
         size = near.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)
-        assert Saved.of(near, 0) == Saved(uid=os.geteuid(), gid=os.getegid(), send_buffer=size)
-        assert Saved.of(near, SEND_SHUTDOWN).flags == Flag.NEAR_ENDED | Flag.OUT_SHUT
+        assert SavedSocket.of(near, 0) == SavedSocket(
+            uid=os.geteuid(), gid=os.getegid(), send_buffer=size
+        )
+        assert (
+            SavedSocket.of(near, SEND_SHUTDOWN).flags == RelayFlag.NEAR_ENDED | RelayFlag.OUT_SHUT
+        )
 
 
 @pytest.mark.parametrize("halves", [0, RCV_SHUTDOWN, SEND_SHUTDOWN, RCV_SHUTDOWN | SEND_SHUTDOWN])
 def test_halves_of_datagrams_are_shut_again(halves: int) -> None:
     near, far = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     with near, far:
-        saved = Saved.of(near, halves)
-        assert not saved.flags & (Flag.NEAR_ENDED | Flag.OUT_SHUT)
+        saved = SavedSocket.of(near, halves)
+        assert not saved.flags & (RelayFlag.NEAR_ENDED | RelayFlag.OUT_SHUT)
         saved.shut(near.fileno())
         assert sockets.ask_unix(os.fstat(near.fileno()).st_ino).halves == halves
         # Messages are the porter's.
@@ -74,4 +78,4 @@ def test_halves_of_datagrams_are_shut_again(halves: int) -> None:
 def test_refuses(tmp_path: Path, data: bytes) -> None:
     (tmp_path / "state").write_bytes(data)
     with pytest.raises(ProtocolError):
-        Saved.read(tmp_path / "state")
+        SavedSocket.read(tmp_path / "state")

@@ -16,7 +16,7 @@ import pytest
 from ssi.common.errors import SsiError
 from ssi.node.base import fuse
 from ssi.node.base.caller import Caller
-from ssi.node.base.fuse import ERESTARTSYS, Op, Request
+from ssi.node.base.fuse import ERESTARTSYS, FuseRequest, Op
 from ssi.node.base.fusechannel import Channel
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.services.procfs.control import Control
@@ -45,15 +45,17 @@ class Moves:
         return self.obstacles
 
 
-def request(op: int, body: bytes = b"", place: ControlPlace = PLACE, unique: int = 8) -> Request:
-    return Request(unique, op, place.node, 0, THREAD, body)
+def request(
+    op: int, body: bytes = b"", place: ControlPlace = PLACE, unique: int = 8
+) -> FuseRequest:
+    return FuseRequest(unique, op, place.node, 0, THREAD, body)
 
 
 def writing(text: bytes) -> bytes:
     return struct.pack("=QQIIQII", 0, 0, len(text), 0, 0, 0, 0) + text
 
 
-async def ask(control: Control, request: Request, place: ControlPlace) -> bytes:
+async def ask(control: Control, request: FuseRequest, place: ControlPlace) -> bytes:
     return await control.answers[request.op](request, place)
 
 

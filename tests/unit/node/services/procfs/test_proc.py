@@ -100,7 +100,7 @@ def test_what_is_no_request_is_refused(data: bytes) -> None:
 def test_sizes_are_the_kernels() -> None:
     attributes = fuse.Attributes(9, DIRECTORY_MODE, 10, 1, 2, 3_000_000_004, fuse.ELSEWHERE)
     assert len(attributes.pack()) == 88
-    assert len(fuse.Entry(attributes).pack()) == 128 == len(fuse.NO_ENTRY)
+    assert len(fuse.FuseEntry(attributes).pack()) == 128 == len(fuse.NO_ENTRY)
     assert len(fuse.pack_attributes(attributes, 1.5)) == 104
     assert fuse.pack_attributes(attributes, 1.5)[:12] == struct.pack("=QI", 1, 500_000_000)
     assert len(fuse.pack_init(struct.pack("=IIIII", 7, 45, 0, 1 << 30, 128) + bytes(44))) == 64
@@ -335,7 +335,9 @@ def test_a_scan_between_the_parts_hides_no_change(monkeypatch: pytest.MonkeyPatc
 def test_other_digits_name_no_process(kind: type[ProcTree], name: str) -> None:
     tree = kind(Mock(), Mock(), Mock(), Mock(), Mock())
     with pytest.raises(FileNotFoundError):
-        asyncio.run(tree.answer(fuse.Request(1, fuse.Op.LOOKUP, fuse.ROOT, 0, 0, name.encode())))
+        asyncio.run(
+            tree.answer(fuse.FuseRequest(1, fuse.Op.LOOKUP, fuse.ROOT, 0, 0, name.encode()))
+        )
 
 
 @pytest.mark.parametrize("op", [fuse.Op.LOOKUP, fuse.Op.GETATTR])
@@ -359,7 +361,7 @@ def test_a_silent_node_leaves_a_slow_reader_most_of_its_time(monkeypatch, op) ->
         async def look(op, thread):
             clock.now_s += 1 / 3
             node = fuse.ROOT if op == fuse.Op.LOOKUP else ProcPath(ROW.pid).node
-            await tree.answer(fuse.Request(1, op, node, 0, thread, b"%d" % ROW.pid))
+            await tree.answer(fuse.FuseRequest(1, op, node, 0, thread, b"%d" % ROW.pid))
 
         await look(fuse.Op.LOOKUP, 7)
         for _ in range(180):
