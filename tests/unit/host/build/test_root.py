@@ -183,11 +183,7 @@ def test_kernel_versions() -> None:
         ("echo no memory; sleep 600 & exit 3", "ended without a word"),
     ],
 )
-def test_an_installer_that_dies(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, trouble: str
-) -> None:
-    # For good: orphans of all later tests would be children of this process.
-    monkeypatch.setattr(installer, "become_subreaper", lambda: None)
+def test_an_installer_that_dies(tmp_path: Path, script: str, trouble: str) -> None:
     kernel, disk, log = tmp_path / "kernel", tmp_path / "disk", tmp_path / "log"
     kernel.write_text(f"#!/bin/sh\n{script}\n")
     kernel.chmod(0o755)
@@ -204,6 +200,5 @@ def test_an_installer_that_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     kernel.chmod(0o755)
     disk.touch()
     monkeypatch.setattr(installer, "DEADLINE_S", 0.2)
-    monkeypatch.setattr(installer, "become_subreaper", lambda: None)
     with pytest.raises(BuildError, match="not ready within"):
         install(Installation(kernel, disk, disk, disk, disk), tmp_path / "log", lambda _: None)
