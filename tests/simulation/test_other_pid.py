@@ -207,3 +207,38 @@ def test_a_moving_leader_whose_home_has_died_gets_the_signals_of_its_group():
         await check_end(story, pid, body)
 
     run(play)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("moves", ["", "child", "leader", "child leader", "leader first"])
+def test_the_group_keeps_its_first_number_after_the_end_of_its_leader(moves, restarts):
+    async def play(story, nodes):
+        pid, body = await start(story, "leader")
+        if moves == "leader first":
+            assert not await story.move(pid, nodes[3])
+        pids = {"leader": pid, "child": story.fork(body.pid)}
+        for who in moves.removeprefix("leader first").split():
+            assert not await story.move(pids[who], nodes[3])
+        await asyncio.sleep(2)
+        story.statuses[pid].add(EXITED)
+        story.exit(body.pid)
+        child = nodes[story.where(pids["child"])].processes[pids["child"]]
+        child.tracer = story  # `pending` has each delivery
+        for _ in range(20):
+            story.signal_group()
+            await asyncio.sleep(0.005)
+        await asyncio.sleep(2)
+        for node in nodes.values() if restarts else ():
+            node.kill_ssid()
+        await asyncio.sleep(60)
+        story.signal_group()
+        await asyncio.sleep(2)
+        assert len(child.pending) == 21
+        child.detach()
+        story.exit(child.pid)
+        await story.settle()
+        await asyncio.sleep(60)
+        peers = [peer for node in nodes.values() for peer in node.ssid.table.groups]
+        assert not [peer.dump() for peer in peers if peer.used or peer.renamed]
+
+    run(play)

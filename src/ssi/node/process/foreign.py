@@ -431,10 +431,10 @@ class Foreign:
         reply = self._once(request, lambda: _send_to(self._kernel, real, sending, session), sent)
         reply = reply.merge(Reply(errno.ESRCH, reached=request.reached, skipped=skipped))
         nodes = locator.nodes_of_group(sending.pid, members) - {locator.node, *request.visited}
-        leaders = locator.other_pids_of(sending.pid)
+        leaders = locator.other_groups_of(sending.pid)
         reply = await self._visit(nodes, request, reply)
         # The leader may have left or arrived meanwhile.
-        for leader in sorted(leaders | locator.other_pids_of(sending.pid)):
+        for leader in sorted(leaders | locator.other_groups_of(sending.pid)):
             reply = await self._signal_other_group(leader, request, reply)
         is_zombie = reply.error == errno.ESRCH and any(map(locator.is_ghost, members))
         return reply.merge(TAKEN) if is_zombie else reply

@@ -32,6 +32,13 @@ class GroupsUsed(Request[None], kind="groups-used"):
     numbers: Sequence[Pid]
 
 
+class GroupRenamed(Request[None], kind="groups-renamed"):
+    """The process `group` has ended. A group that it has led also has the number `known_as`."""
+
+    group: Pid
+    known_as: Pid
+
+
 class ListGroups(Request[Sequence[Pid]], kind="groups-list"):
     """Name the caller's groups and sessions that have members here."""
 
@@ -52,7 +59,10 @@ class Groups(Driver[GroupPeer]):
         self._bodies = bodies
         self._stand_ins = stand_ins
         bodies.report_groups = self.report
-        ics.serve(GroupsUsed.answered_by(self._answer_used))
+        ics.serve(
+            GroupsUsed.answered_by(self._answer_used),
+            GroupRenamed.answered_by(self._answer_renamed),
+        )
         recovery.serve(ListGroups.answered_by(self._answer_list))
 
     def _get_peer(self, node: int) -> Cell[GroupPeer]:
@@ -60,22 +70,46 @@ class Groups(Driver[GroupPeer]):
 
     def _act(self, cell: Cell[GroupPeer], effect: Effect) -> None:
         del cell, effect  # Do.RESERVE
-        self._kernel.reserve({number for peer in self for number in peer.used})
+        numbers = (number for peer in self for number in (*peer.used, *peer.renamed))
+        self._kernel.reserve(set(_select(self._rpc.node, numbers)))
 
     # -- on the members' node --------------------------------------------------------------------
 
-    def _list_foreign(self) -> set[int]:
-        """Return the foreign groups and sessions of the processes here that have no ghost."""
+    def _scan(self) -> set[int]:
+        """Return the groups and sessions to whose members here their homes may have no way."""
         skipped = self._stand_ins.pids | {body.pid for body in self._bodies.all}
         numbers: set[int] = set()
         for pid in self._kernel.list_pids():
             if origin_of(pid) and pid not in skipped:
                 numbers.update((self._kernel.group_of(pid), self._kernel.session_of(pid)))
-        return {number for number in numbers if origin_of(number) not in {0, self._rpc.node}}
+        foreign = {number for number in numbers if origin_of(number) not in {0, self._rpc.node}}
+        living = numbers.union(*(peer.used for peer in self))
+        for peer in self.cells:
+            if peer.now.renamed:
+                self.apply(peer, life.on_scan, living)
+        return foreign.union(*(peer.renamed.values() for peer in self))
+
+    def renamed_to(self, known_as: int) -> set[int]:
+        """Return the groups without a leader that also have the number `known_as`."""
+        pairs = (pair for peer in self for pair in peer.renamed.items())
+        return {group for group, number in pairs if number == known_as}
 
     async def report(self) -> None:
         """Tell their homes of the groups and sessions that a body may have left behind."""
-        numbers = self._list_foreign()
+        ending = [body for body in self._bodies if body.ends and body.pid != body.known_as]
+        await self._report_numbers()
+        for body in ending:
+            # The group's home knows of all members, but may die before the members here.
+            nodes = {self._rpc.node, origin_of(body.pid)}
+            await self._rpc.ask_all(nodes, GroupRenamed(body.pid, body.known_as))
+
+    async def _answer_renamed(self, request: GroupRenamed, _: Call) -> None:
+        if home := origin_of(request.known_as):
+            self.apply(self._get_peer(home), life.on_renamed, request.group, request.known_as)
+            await self._report_numbers()
+
+    async def _report_numbers(self) -> None:
+        numbers = self._scan()
         for home in {origin_of(number) for number in numbers}:
             peer = self._get_peer(home)
             listings = peer.now.listings
@@ -86,7 +120,7 @@ class Groups(Driver[GroupPeer]):
                     self.apply(peer, life.on_reported, new, listings)
 
     async def _answer_list(self, _: ListGroups, call: Call) -> list[int]:
-        used = _select(call.node, self._list_foreign())
+        used = _select(call.node, self._scan())
         self.apply(self._get_peer(call.node), life.on_list, used)
         return used
 

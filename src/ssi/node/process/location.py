@@ -99,9 +99,11 @@ class Locator:
         """Return the PID by which its home knows a process that is here, arrives or leaves."""
         return self._map_ghost_pids().get(pid, pid)
 
-    def other_pids_of(self, ghost_pid: int) -> set[int]:
-        """Return the PIDs that such processes have got instead of `ghost_pid`."""
-        return {pid for pid, known in self._map_ghost_pids().items() if known == ghost_pid != pid}
+    def other_groups_of(self, group: int) -> set[int]:
+        """Return the PIDs that a group's leader has, or had, instead of its ghost's PID."""
+        known = {body.pid: body.known_as for body in self.bodies if body.ends}
+        known.update(self._map_ghost_pids())
+        return {pid for pid in known if known[pid] == group != pid} | self._groups.renamed_to(group)
 
     def _map_ghost_pids(self) -> dict[int, int]:
         bodies = (body for body in self.bodies if body.runs or body.is_new or body.leaves)

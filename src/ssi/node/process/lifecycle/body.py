@@ -148,6 +148,11 @@ class Body(TableEntry):
         )
 
     @property
+    def ends(self) -> bool:
+        """Whether the body is being killed, or has ended and its ghost does not know yet."""
+        return self.phase is BodyPhase.HERE and (self.doomed or self.status is not None)
+
+    @property
     def found_by(self) -> int:
         return self.pid if self.runs else 0
 

@@ -4,12 +4,15 @@
 A group's home finds the members through ghosts. When a body ends or moves on, its descendants may
 stay. Their node then tells the group's home, which sends the group's signals there too, and gives
 no new process the group's number. The home asks from time to time whether the members still exist.
+
+A leader with another PID than its ghost has its group under that other PID. After the leader's end,
+the ghost's PID counts as used while that group has members. For this a node is also its own peer.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from ssi.node.process.lifecycle.effects import Do
 from ssi.node.process.lifecycle.table import TableEntry
@@ -19,10 +22,12 @@ from ssi.node.process.lifecycle.table import TableEntry
 class GroupPeer(TableEntry):
     """ssid's record of another node, whose number is the ID."""
 
-    SAVED = ("used",)
+    SAVED = ("used", "renamed")
 
     used: frozenset[int] = frozenset()
     """This node's numbers that the other node uses."""
+    renamed: dict[int, int] = field(default_factory=dict)
+    """The other node's number for each group whose ended leader had another PID than its ghost."""
     recent: frozenset[int] = frozenset()
     """The numbers that the other node has reported since this node last asked."""
     reported: frozenset[int] = frozenset()
@@ -57,3 +62,14 @@ def on_reported(peer: GroupPeer, numbers: Collection[int], listings: int) -> Gro
     if listings != peer.listings:
         return peer
     return replace(peer, reported=peer.reported.union(numbers))
+
+
+def on_renamed(peer: GroupPeer, group: int, known_as: int) -> GroupPeer:
+    """The leader of `group` has ended, whose ghost had the other node's PID `known_as`."""
+    return replace(peer, renamed={**peer.renamed, group: known_as}).do(Do.RESERVE)
+
+
+def on_scan(peer: GroupPeer, living: Collection[int]) -> GroupPeer:
+    """This node knows of members of these groups."""
+    renamed = {group: known_as for group, known_as in peer.renamed.items() if group in living}
+    return peer if renamed == peer.renamed else replace(peer, renamed=renamed).do(Do.RESERVE)
