@@ -476,6 +476,39 @@ def test_a_process_that_has_moved_here_has_not_ended(trio):
     assert trio.python(2, POLLS_AFTER_A_MOVE, pid) == "False\nTrue\n"
 
 
+WATCHES_A_VISITOR = """
+import os, ssi.api, subprocess, sys
+ssi.api.migrate(2, int(sys.argv[1]))
+fd = os.pidfd_open(int(sys.argv[1]))
+subprocess.run(["migrate", "3", sys.argv[1]], stderr=1)
+os.close(fd)
+subprocess.run(["migrate", "3", sys.argv[1]], check=True)
+os.kill(int(sys.argv[1]), 9)
+"""
+
+WATCHES_ITS_CHILD = """
+import os, select, ssi.api, subprocess
+child = subprocess.Popen(["sleep", "1236"]).pid
+ssi.api.migrate(2)
+ssi.api.migrate(2, child)
+fd = os.pidfd_open(child)
+for node in 3, 1:
+    ssi.api.migrate(node, child)
+    print(bool(select.select([fd], [], [], 1)[0]))
+os.kill(child, 15)
+print(os.waitid(os.P_PIDFD, fd, os.WEXITED).si_status)
+"""
+
+
+def test_a_visitor_stays_while_a_pidfd_would_take_its_move_for_its_end(trio):
+    pid = trio.run(1, "sh", "-c", render_sleep()).strip()
+    assert "has a pidfd that would report" in trio.python(2, WATCHES_A_VISITOR, pid)
+
+
+def test_the_pidfd_of_a_parent_outlasts_the_moves_of_a_visitor(trio):
+    assert trio.python(1, WATCHES_ITS_CHILD) == "False\nFalse\n15\n"
+
+
 POLLS_ITS_PARENT = """
 import os, select, ssi.api
 ssi.api.migrate(2)
@@ -491,10 +524,12 @@ def test_a_parent_that_has_moved_on_has_not_ended(trio):
     assert trio.python(1, POLLS_ITS_PARENT) == "False\n"
 
 
+@pytest.mark.parametrize("then", ["wait", "exit"])
 @pytest.mark.parametrize("form", ["%s", "(%s; true)"], ids=["leader", "member"])
-def test_a_groups_signal_reaches_the_children_at_the_end_of_a_chain(trio, form):
-    job = form % "onnode 2 onnode 1 sh -c 'sleep 1234 & wait'"
-    group = trio.run(1, "bash", "-c", f"set -m; {job} </dev/null &>/dev/null & echo $!").strip()
+def test_a_groups_signal_reaches_the_children_at_the_end_of_a_chain(trio, form, then):
+    job = form % f"onnode 2 onnode 1 sh -c 'sleep 1234 & {then}'"
+    script = f"set -m; {job} </dev/null &>/dev/null & echo $!; [ {then} = wait ] || wait"
+    group = trio.run(1, "bash", "-c", script).strip()
     wait_until(lambda: trio.try_run(1, "pgrep", "-xf", "sleep 1234").out, "the child runs")
     trio.run(1, "bash", "-c", f"kill -- -{group}")
     wait_until(lambda: not trio.try_run(1, "pgrep", "-xf", "sleep 1234").out, "the child ends")

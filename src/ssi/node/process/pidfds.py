@@ -13,6 +13,7 @@ import errno
 import os
 import select
 import signal
+from collections.abc import Collection, Iterator
 
 from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural
@@ -26,8 +27,9 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.porter.frames import KIND_SHIFT, ObjectKind
 from ssi.node.porter.opened import kind_of
+from ssi.node.process.descriptors import list_open, list_others
 from ssi.node.process.device import PATH, Device, DeviceCall, Notify, Owner, Result
-from ssi.node.process.foreign import Foreign, is_forged
+from ssi.node.process.foreign import Foreign, is_forged, is_restorer, is_thread_of
 from ssi.node.process.inquiries import NOBODY, Inquiry, Locate, Reply
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall
@@ -42,6 +44,7 @@ NONBLOCK = os.O_NONBLOCK
 """The only supported flag of pidfd_open: a thread's pidfd (PIDFD_THREAD) is not available."""
 
 PID_BITS = 22
+_NATIVE = "anon_inode:[pidfd]", "pidfd:"
 
 
 class GetStartTime(Inquiry, kind="begun"):
@@ -82,7 +85,12 @@ class Pidfds(Owner):
 
     async def _open(self, call: HeldCall) -> CallVerdict:
         pid, flags = call.int_at(0), call.int_at(1)
-        if pid < 0 or flags & ~NONBLOCK or self._foreign.is_here(call, pid):
+        if pid < 0 or flags & ~NONBLOCK or is_thread_of(call.thread, pid):
+            return CONTINUE
+        # The move of a frozen body has looked for the kernel's own pidfds already.
+        if Transit.FROZEN in self._locator.transit_of(pid) and not is_restorer(call.thread):
+            await self._locator.locate(pid, Transit.FROZEN)
+        if self._foreign.is_here(call, pid):
             return CONTINUE
         # The start time is by the home's clock, wherever the process runs.
         home, reply = origin_of(pid), NOBODY
@@ -191,6 +199,14 @@ class Pidfds(Owner):
 
     def _stands_for_itself(self, pid: int) -> bool:
         return self._locator.is_ghost(pid) or not self._locator.only_holds_pid(pid)
+
+
+def find_watchers(pid: int, skipped: Collection[int]) -> Iterator[int]:
+    """Yield the other local processes that have one of the kernel's own pidfds of `pid`."""
+    for other in list_others(pid):
+        opened = () if other in skipped else list_open(other)
+        if any(name.startswith(_NATIVE) and _pid_of(other, fd) == pid for fd, name in opened):
+            yield other
 
 
 def _unpack(handle: int) -> tuple[int, int]:

@@ -51,8 +51,10 @@ from ssi.node.process.device import duplicated_socket
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.holding import find_stop
 from ssi.node.process.inquiries import Inquiry, Reply
+from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.location import Locator
+from ssi.node.process.pidfds import find_watchers
 from ssi.node.process.pins import BY_ONNODE, find_pin
 from ssi.node.process.signals import may_send
 from ssi.node.userland.root import DATA, SYSROOT
@@ -153,6 +155,12 @@ class Obstacles:
         for fd, target in () if features.FIFOS else list_open(pid):
             if target.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo():
                 found.append(f"descriptor {fd} is a FIFO, and this kernel lacks the feature fifos")
+        if self._locator.bodies.find(pid):
+            # A parent keeps a placeholder, which ends with the process.
+            found += (
+                f"process {other} has a pidfd that would report the move as an end"
+                for other in find_watchers(pid, {parent_of(pid)})
+            )
         return found
 
 
