@@ -297,6 +297,30 @@ def test_both_ends_move(trio: Cluster, where: str) -> None:
         assert [hear(flood, prompt=True) for flood in floods] == ["done"] * 2
 
 
+@pytest.mark.parametrize(
+    ("address", "asker", "mover"),
+    [
+        ("127.0.0.1", 1, "server"),
+        ("::1", 2, "server"),
+        (CLUSTER_ADDRESS, 1, "server"),
+        ("127.0.0.1", 1, "client"),
+        ("::1", 2, "client"),
+    ],
+)
+def test_a_late_answer_arrives_after_a_move(trio, address, asker, mover):
+    bound = "0.0.0.0" if address == CLUSTER_ADDRESS else address
+    with (
+        running(trio, 2, f"linger udp {bound} 7106") as (server, server_pid),
+        running(trio, asker, f"keep udp {address} 7106") as (client, client_pid),
+    ):
+        client.stdin.write(b"\n")
+        client.stdin.flush()
+        assert hear(server) == "asked"
+        trio.run(1, "migrate", "3", server_pid if mover == "server" else client_pid)
+        hear(server, prompt=True)
+        assert hear(client).startswith("node3" if mover == "server" else "node2")
+
+
 @pytest.mark.parametrize("kind", ["tcp", "udp"])
 def test_a_client_that_is_preempted_in_its_call_is_not_refused(trio: Cluster, kind: str) -> None:
     """The server may begin to move between a client's look at the table and its packet."""

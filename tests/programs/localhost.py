@@ -45,6 +45,17 @@ def serve():
                 line.close()
 
 
+def linger():
+    """Answer a datagram at the next line of input."""
+    server = socket.socket(FAMILY, TYPE)
+    server.bind(NAME)
+    print(os.getpid(), flush=True)
+    message, client = server.recvfrom(65536)
+    print("asked", flush=True)
+    sys.stdin.readline()
+    server.sendto(answer(message, client), client)
+
+
 def connect():
     line = socket.socket(FAMILY, TYPE)
     line.settimeout(30)
@@ -149,6 +160,7 @@ def send_from(_):
 
 VERBS = {
     "serve": serve,
+    "linger": linger,
     "keep": keep,
     "flood": flood,
     "crowd": crowd,

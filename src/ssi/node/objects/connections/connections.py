@@ -40,7 +40,7 @@ from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.listeners import Port, Protocol
-from ssi.node.objects.connections import moving, sockets
+from ssi.node.objects.connections import clients, moving, sockets
 from ssi.node.objects.connections.buffer import PacketBuffer
 from ssi.node.objects.connections.connection import NUMBERS, Connection, find_node, is_within
 from ssi.node.objects.connections.leftovers import Leftovers
@@ -121,7 +121,9 @@ class Connections:
         self.report_ports: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
         """Returns when all nodes know this node's ports, and which of them are leaving."""
         ics.serve(
-            RouteAtHome.answered_by(self._answer_route), WaitOpened.answered_by(self._answer_opened)
+            RouteAtHome.answered_by(self._answer_route),
+            WaitOpened.answered_by(self._answer_opened),
+            clients.AddClients.answered_by(self._answer_clients),
         )
 
     # -- the sockets of a process ----------------------------------------------------------------
@@ -232,8 +234,9 @@ class Connections:
         if _count_waiting(pid, ports, Protocol.TCP):
             raise OSError(errno.EAGAIN, "the process has not accepted some of them yet")
         connections = list(self._connect(its))
-        if connections or ports:
-            Moving(connections, ports, pid).save(move)
+        askers = [Connection(*one.ends, one.protocol, 0) for one in its if self._follows_table(one)]
+        if connections or ports or askers:
+            Moving(connections, ports, pid, askers=askers).save(move)
         self._hold_packets(connections)
 
     def list_of(self, move: str) -> Moving:
@@ -250,6 +253,7 @@ class Connections:
         await self._notify_homes(its, target)
         self._forward(its, target)
         await self._buffer.release()
+        await self._pass_clients(its, target)
         if its.ports:
             Moving(ports=its.ports).save(move)
         else:
@@ -348,6 +352,24 @@ class Connections:
                 await self._rpc.ask(home, RouteAtHome(its.list_of(home), target))
             except SsiError as error:
                 logger.warning("node%d does not lead connections on: %s", home, error)
+
+    async def _pass_clients(self, its: Moving, target: int) -> None:
+        """Tell the target of a UDP server's clients, and a UDP client's servers of the target."""
+        state = self._cluster.state
+        news: dict[int, list[clients.UdpClient]] = {}
+        if ports := {one.number for one in its.ports if one.protocol is Protocol.UDP}:
+            news[target] = clients.list_of(ports, self._node)
+        for one in its.askers:
+            servers = state.listeners.find_nodes(state.view, one.other)
+            for node in servers.get(Port(one.protocol, one.other_port), ()):
+                news.setdefault(node, []).append(clients.place(one.own_port, target))
+        for node, known in news.items():
+            for at in range(0, len(known), clients.MAX_CLIENTS):
+                part = known[at : at + clients.MAX_CLIENTS]
+                await self._rpc.ask_all([node], clients.AddClients(part))
+
+    async def _answer_clients(self, request: clients.AddClients, _: Call) -> None:
+        clients.add(request.clients)
 
     async def _notify_director(self, request: Request[None]) -> int:
         """Send a request to the director; return the director's node number."""

@@ -24,6 +24,8 @@ class Moving(Record):
     pid: Natural = 0
     source: Natural = 0
     """The source of the move; 0: the process leaves this node."""
+    askers: Sequence[Connection] = ()
+    """The process's UDP clients of localhost, which need no routes."""
 
     def list_of(self, home: int) -> list[Connection]:
         """Return the connections that come by a node's address."""

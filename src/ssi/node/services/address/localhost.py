@@ -19,12 +19,12 @@ from ssi.node.base.routes import RT_TABLE_LOCAL, RT_TABLE_MAIN, Routes
 from ssi.node.cluster.state.listeners import EVERY_PORT, Port, Protocol, share_ports
 from ssi.node.cluster.state.state import State
 from ssi.node.objects.connections import sockets
+from ssi.node.objects.connections.clients import DEVICE
 from ssi.node.objects.connections.connection import MAPPED, find_node
 from ssi.node.services.address.interface import LOOPBACK, SYSCTL
 
 logger = logging.getLogger(__name__)
 
-DEVICE = "/dev/localhost"
 MOVING = 255
 """Stands in place of a node: the kernel lets the port's clients wait."""
 
