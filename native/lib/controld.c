@@ -11,6 +11,8 @@
  * could declare a node dead (`dlm_tool fence_ack`), or block the daemon with half a request.
  */
 #define _GNU_SOURCE
+#include "pace.h"
+
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -221,6 +223,7 @@ int cpg_dispatch(uint64_t group, int how)
 	for (size_t i = 0; i < group_count; i++)
 		if (groups[i] != group && peek_time(groups[i]) < sent)
 			return CS_OK;
+	pace_note_event(sent);
 	result = dispatch_one(group, DISPATCH_ONE_NONBLOCKING);
 	return result == CS_ERR_TRY_AGAIN ? CS_OK : result;
 }
@@ -297,5 +300,5 @@ int wait_for_events(struct pollfd *fds, nfds_t count, int timeout_ms)
 		}
 		timeout_ms = shorten(shorten(timeout_ms, &start, start_due_ms), &greeting, greeting_due_ms);
 	}
-	return (int)syscall(SYS_poll, fds, count, timeout_ms);
+	return count > 2 ? pace_poll(fds, count, timeout_ms) : (int)syscall(SYS_poll, fds, count, timeout_ms);
 }

@@ -7,6 +7,8 @@
  * message is delivered, malloc() returns each block of a waiter's size with the two fields set.
  */
 #define _GNU_SOURCE
+#include "pace.h"
+
 #include <dlfcn.h>
 #include <linux/dlm_plock.h>
 #include <stdint.h>
@@ -54,6 +56,8 @@ void *malloc(size_t size)
 
 static void deliver(uint64_t group, const void *name, uint32_t node, uint32_t pid, void *message, size_t length)
 {
+	if (pace_receive(group, message, length))
+		return;
 	if (length >= sizeof(delivered))
 		memcpy(&delivered, message, sizeof(delivered));
 	deliver_to_lockspace(group, name, node, pid, message, length);

@@ -227,6 +227,41 @@ def test_threads_under_signals_lose_no_count_while_nodes_come_and_go(trio, path)
     assert not re.search("vfs lock error|WARNING|can't share", trio.run(1, "onall", "dmesg"))
 
 
+# Reports each 50 locks of a process by one byte.
+FLOOD = """
+import fcntl, os, sys
+fd, count = os.open(sys.argv[1], os.O_RDWR), open("/dev/flood", "ab", 0)
+for _ in range(3):
+    os.fork()
+while os.path.exists("/dev/flood"):
+    for _ in range(50):
+        fcntl.lockf(fd, fcntl.LOCK_SH, 1, os.getpid())
+    count.write(b".")
+"""
+
+# A busy process leaves dlm_controld about a thirtieth of its node's time.
+SLOW = "chrt -o -p 0 $(pidof dlm_controld); renice -n 15 -p $(pidof dlm_controld)"
+
+
+def test_a_flood_of_locks_waits_for_a_slow_node(trio, path):
+    def count_locks():
+        return 50 * int(trio.try_run(1, "stat", "-c%s", "/dev/flood").out or 0)
+
+    with opening(trio, path, 2) as [slow]:
+        assert takes(slow)
+        assert run_in_ramdisk(trio, 2, SLOW).status == 0
+        trio.node(2).spawn("sh", "-c", "while :; do :; done")
+        flood = trio.node(1).spawn("python3", "-c", FLOOD, path)
+        wait_until(lambda: count_locks() > 4000, "the flood runs", timeout=300)
+        before = count_locks()
+        assert takes(slow, 1)
+        overtaking = count_locks() - before
+        trio.run(1, "rm", "/dev/flood")
+        assert flood.wait() == 0
+    trio.crash(2)
+    assert overtaking < 3000
+
+
 @pytest.mark.parametrize("dying", ["owner", "visitor", "bystander"])
 def test_a_death_in_the_middle_of_the_handover(trio, path, dying):
     count, nodes = 3000, {"bystander": 1, "owner": 2, "visitor": 3}
