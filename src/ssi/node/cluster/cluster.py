@@ -52,7 +52,7 @@ PATIENCE_EACH_S = 0.1
 PAUSE_EACH_S = 0.03
 """For each node of the ring: how long messages gather while many nodes send."""
 TURN_S = 0.5
-"""How long a member leaves the proposal of a death to each lower member."""
+"""At least so long a member leaves the proposal of a death to each lower member."""
 
 OnChange = Callable[[State, State], None]
 
@@ -326,7 +326,8 @@ class Cluster:
         view = self.state.view
         dead = {one for one, (boot, _) in self._dead.items() if view.boot_of(one) == boot}
         turn = sum(one < self.node for one in self._replica.seen.keys() - dead)
-        asyncio.get_running_loop().call_later(turn * TURN_S, self._report_deaths)
+        wait_s = turn * max(TURN_S, self.patience_s)
+        asyncio.get_running_loop().call_later(wait_s, self._report_deaths)
 
     def _report_deaths(self) -> None:
         for node, (boot, cause) in self._dead.items():

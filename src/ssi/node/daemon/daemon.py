@@ -71,7 +71,7 @@ def _count_together(cluster: Cluster) -> int:
 
 def _end_rest(before: State, now: State) -> None:
     """In a large cluster only new members concern each node; the state changes all the time."""
-    if len(now.view.nodes) <= FEW or before.view.number != now.view.number:
+    if len(now.view.nodes) <= FEW or set(now.view.members).difference(before.view.members):
         REST.end()
 
 

@@ -153,7 +153,8 @@ class Localhost:
 
     def update(self, state: State, trusted: Set[int], balanced: Balanced) -> None:
         """Have the kernel's table and routes be as `state` says."""
-        wanted = state.listeners, state.view, state.addresses, trusted, balanced
+        nodes = state.view.boots, state.view.init_node, share_ports(state.view)
+        wanted = state.listeners, nodes, state.addresses, trusted, balanced
         if wanted == self._written:
             return
         living = frozenset(state.view.alive)

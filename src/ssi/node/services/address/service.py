@@ -432,14 +432,15 @@ class ClusterAddress:
             await self._wait_news(state)
 
     async def _wait_news(self, state: State | None) -> None:
-        """Wait until listeners, addresses or view differ from `state`, or for WEIGH_S."""
+        """Wait until listeners, addresses or living nodes differ from `state`, or for WEIGH_S."""
 
         def is_news() -> bool:
             now = self._cluster.known
             if now is None or state is None:
                 return now is not state
             return (
-                now.view is not state.view
+                now.view.boots != state.view.boots
+                or now.view.init_node != state.view.init_node
                 or now.listeners is not state.listeners
                 or now.addresses is not state.addresses
             )
