@@ -317,7 +317,9 @@ def test_a_late_answer_arrives_after_a_move(trio, address, asker, mover):
         client.stdin.flush()
         assert hear(server) == "asked"
         trio.run(1, "migrate", "3", server_pid if mover == "server" else client_pid)
-        hear(server, prompt=True)
+        # A restored client counts as a server until its node's next report.
+        with running(trio, 3, "serve udp 127.0.0.1 7107"):
+            hear(server, prompt=True)
         assert hear(client).startswith("node3" if mover == "server" else "node2")
 
 

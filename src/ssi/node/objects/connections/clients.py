@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Annotated
 
 from ssi.common.addresses import LOOPBACKS, loopback_alias, pack
+from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Record
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.surviving import surviving
@@ -55,7 +56,14 @@ class AddClients(Request[None], kind="connections-clients"):
     clients: Sequence[UdpClient]
 
 
-def place(port: int, node: int) -> UdpClient:
+class MoveClients(Request[None], kind="connections-clients-move"):
+    """Tells a UDP server's node that the caller's clients with these ports go to `target`."""
+
+    ports: Sequence[Number]
+    target: NodeNumber
+
+
+def _place(port: int, node: int) -> UdpClient:
     """Return the client of localhost that has `port` on `node`."""
     return UdpClient(MAPPED + pack(loopback_alias(node)), b"", 0, port, 0)
 
@@ -70,19 +78,29 @@ def list_of(ports: Collection[int], node: int) -> list[UdpClient]:
     """Return the clients that the servers of `ports` on this node may still answer."""
     # The kernel has no record of a client on the server's own node.
     found = [
-        place(one.own_port, node)
+        _place(one.own_port, node)
         for _, one in sockets.list_all({Protocol.UDP: sockets.EVERY[Protocol.UDP]})
         if one.own in _ON_LOOPBACK and _may_ask(one, ports)
     ]
+    return found + [one for one in _list_all() if not one.asked_port or one.asked_port in ports]
+
+
+def _list_all() -> list[UdpClient]:
     with (
         surviving("list a UDP server's clients", *_NO_PATCH),
         closing_fd(os.open(DEVICE, os.O_RDWR)) as fd,
         mmap.mmap(-1, _MAX_LISTED * _CLIENT.size) as room,
     ):
         count = fcntl.ioctl(fd, _LOCALHOST_LIST, room)
-        listed = (UdpClient(*one) for one in _CLIENT.iter_unpack(room[: count * _CLIENT.size]))
-        found += (one for one in listed if not one.asked_port or one.asked_port in ports)
-    return found
+        return [UdpClient(*one) for one in _CLIENT.iter_unpack(room[: count * _CLIENT.size])]
+    return []
+
+
+def move(ports: Iterable[int], source: int, target: int) -> None:
+    """Enter the new node of clients, unless their ports stand for a third node's clients here."""
+    own = _place(0, source).address
+    taken = {one.port for one in _list_all() if not one.asked_port and one.address != own}
+    add(_place(port, target) for port in ports if port not in taken)
 
 
 def add(clients: Iterable[UdpClient]) -> None:

@@ -124,6 +124,7 @@ class Connections:
             RouteAtHome.answered_by(self._answer_route),
             WaitOpened.answered_by(self._answer_opened),
             clients.AddClients.answered_by(self._answer_clients),
+            clients.MoveClients.answered_by(self._answer_moved),
         )
 
     # -- the sockets of a process ----------------------------------------------------------------
@@ -355,18 +356,24 @@ class Connections:
 
     async def _pass_clients(self, its: Moving, target: int) -> None:
         """Tell the target of a UDP server's clients, and a UDP client's servers of the target."""
-        state = self._cluster.state
-        news: dict[int, list[clients.UdpClient]] = {}
         if ports := {one.number for one in its.ports if one.protocol is Protocol.UDP}:
-            news[target] = clients.list_of(ports, self._node)
-        for one in its.askers:
-            servers = state.listeners.find_nodes(state.view, one.other)
-            for node in servers.get(Port(one.protocol, one.other_port), ()):
-                news.setdefault(node, []).append(clients.place(one.own_port, target))
-        for node, known in news.items():
+            known = clients.list_of(ports, self._node)
             for at in range(0, len(known), clients.MAX_CLIENTS):
                 part = known[at : at + clients.MAX_CLIENTS]
-                await self._rpc.ask_all([node], clients.AddClients(part))
+                await self._rpc.ask_all([target], clients.AddClients(part))
+        servers = {node for one in its.askers for node in self._find_servers(one)}
+        own_ports = [one.own_port for one in its.askers]
+        await self._rpc.ask_all(servers, clients.MoveClients(own_ports, target))
+
+    def _find_servers(self, asker: Connection) -> Collection[int]:
+        """Return the nodes that may answer a client; a server that is leaving may go to any."""
+        state, port = self._cluster.state, Port(asker.protocol, asker.other_port)
+        if any(port in one.leaving for one in state.listeners.list_living(state.view)):
+            return state.view.members
+        return state.listeners.find_nodes(state.view, asker.other).get(port, ())
+
+    async def _answer_moved(self, request: clients.MoveClients, call: Call) -> None:
+        clients.move(request.ports, call.node, request.target)
 
     async def _answer_clients(self, request: clients.AddClients, _: Call) -> None:
         clients.add(request.clients)
