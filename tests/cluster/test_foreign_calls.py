@@ -487,7 +487,7 @@ os.kill(int(sys.argv[1]), 9)
 """
 
 WATCHES_ITS_CHILD = """
-import os, select, ssi.api, subprocess
+import os, select, signal, ssi.api, subprocess
 child = subprocess.Popen(["sleep", "1236"]).pid
 ssi.api.migrate(2)
 ssi.api.migrate(2, child)
@@ -495,18 +495,20 @@ fd = os.pidfd_open(child)
 for node in 3, 1:
     ssi.api.migrate(node, child)
     print(bool(select.select([fd], [], [], 1)[0]))
-os.kill(child, 15)
+os.kill(child, 0)
+print(open(f"/proc/{child}/where").read(), end="")
+signal.pidfd_send_signal(fd, 15)
 print(os.waitid(os.P_PIDFD, fd, os.WEXITED).si_status)
 """
 
 
 def test_a_visitor_stays_while_a_pidfd_would_take_its_move_for_its_end(trio):
     pid = trio.run(1, "sh", "-c", render_sleep()).strip()
-    assert "has a pidfd that would report" in trio.python(2, WATCHES_A_VISITOR, pid)
+    assert "has a pidfd that could report" in trio.python(2, WATCHES_A_VISITOR, pid)
 
 
 def test_the_pidfd_of_a_parent_outlasts_the_moves_of_a_visitor(trio):
-    assert trio.python(1, WATCHES_ITS_CHILD) == "False\nFalse\n15\n"
+    assert trio.python(1, WATCHES_ITS_CHILD) == "False\nFalse\n1\n15\n"
 
 
 POLLS_ITS_PARENT = """

@@ -508,3 +508,17 @@ def test_a_home_that_reboots_during_a_move_finds_its_process(point):
         assert nodes[2].ssid.table.locator.find(child) == story.where(child) != 0
 
     run(play)
+
+
+def test_a_parent_reaches_a_child_that_has_visited_it_and_moved_on():
+    async def play(story, nodes):
+        child = story.fork(PID)
+        await move(story, PID, 2)
+        for target in 2, 3, 1:
+            await move(story, child, target)
+        assert await nodes[2].ssid.table.foreign.find(child) == 1
+        story.signal_by_ssid(child, nodes[2], 0)
+        await asyncio.sleep(2)
+        assert len(nodes[1].processes[child].received) == 1
+
+    run(play)

@@ -216,6 +216,7 @@ def test_the_group_keeps_its_first_number_after_the_end_of_its_leader(moves, res
         pid, body = await start(story, "leader")
         if moves == "leader first":
             assert not await story.move(pid, nodes[3])
+            await asyncio.sleep(2)
         pids = {"leader": pid, "child": story.fork(body.pid)}
         for who in moves.removeprefix("leader first").split():
             assert not await story.move(pids[who], nodes[3])
@@ -240,5 +241,19 @@ def test_the_group_keeps_its_first_number_after_the_end_of_its_leader(moves, res
         await asyncio.sleep(60)
         peers = [peer for node in nodes.values() for peer in node.ssid.table.groups]
         assert not [peer.dump() for peer in peers if peer.used or peer.renamed]
+
+    run(play)
+
+
+def test_the_group_keeps_its_first_number_when_its_leader_dies_with_a_node():
+    async def play(story, nodes):
+        pid, body = await start(story, "leader")
+        child = nodes[1].processes[story.fork(body.pid)]
+        assert not await story.move(pid, nodes[3])
+        nodes[3].crash(reboots=False)
+        await asyncio.sleep(60)
+        story.signal_group()
+        await asyncio.sleep(2)
+        assert len(child.received) == 1
 
     run(play)

@@ -135,7 +135,7 @@ def miss_a_stand_ins_end(monkeypatch):
 
 def report_no_groups(monkeypatch):
     """A group's home knows other nodes only through ghosts."""
-    monkeypatch.setattr(Groups, "report", lambda _: asyncio.sleep(0))
+    monkeypatch.setattr(Groups, "report", lambda *_: asyncio.sleep(0))
 
 
 def signal_the_frozen_copy(monkeypatch):

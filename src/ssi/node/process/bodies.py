@@ -78,7 +78,7 @@ class Bodies(Driver[Body]):
         self.killed: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
         """The IDs of killed ghosts, whose request for a start may still be on its way."""
         self._is_resumed = self._takes_locks = False
-        self.report_groups: Callable[[], Awaitable[None]]
+        self.report_groups: Callable[[int], Awaitable[None]]
         for body in self.cells:
             stand_ins.hold(body.now.parent, body)
         recovery.on_restart.append(lambda: self._on_restart(cluster))
@@ -135,7 +135,9 @@ class Bodies(Driver[Body]):
                 self._kernel.hit("body-ended")
                 usage = self._stand_ins.client_of(body.now.parent).usage_of(body.now.job)
                 self._then(
-                    self.report_groups(), body, lambda it: life.on_groups_reported(it, usage)
+                    self.report_groups(body.now.pid),
+                    body,
+                    lambda it: life.on_groups_reported(it, usage),
                 )
             case Do.HANG_UP:
                 self._then(self._hang_up(body), body, life.on_hung_up)
@@ -347,7 +349,7 @@ class Bodies(Driver[Body]):
         self.killed.append(request.id)
         if (body := self.get(request.id)) and body.now.home == call.node:
             self.apply(body, life.on_kill)
-            await self.report_groups()
+            await self.report_groups(body.now.pid)
 
     def give_home(self, node: int) -> list[messages.HoldGhost]:
         """Return the bodies that need a held ghost on `node`, which is their home from now on."""

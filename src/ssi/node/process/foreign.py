@@ -102,9 +102,17 @@ class Foreign:
         """Ask the node that knows where the process is; ask all nodes if that node is dead."""
         if not 0 < request.pid <= MAX_PID:
             return NOBODY
+        home, may_be_stale = origin_of(request.pid), self._locator.is_left_behind(request.pid)
+        if may_be_stale and home != self._locator.node and self._rpc.is_up(home):
+            # Only the home hears of each move.
+            reply, may_be_stale = await self._rpc.ask_or(home, request, NOBODY), False
+            if reply.error != errno.ESRCH:
+                return reply
         if self._rpc.is_alive(self._locator.find(request.pid)):
             with contextlib.suppress(NodeLost):
-                return await self._ask_started(request)
+                reply = await self._ask_started(request)
+                if reply.error != errno.ESRCH or not may_be_stale:
+                    return reply
         return await self._ask_each(sorted(self._rpc.alive), request)
 
     async def _ask_each(self, nodes: list[int], request: Inquiry) -> Reply:

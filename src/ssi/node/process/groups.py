@@ -17,6 +17,7 @@ from ssi.node.process.bodies import Bodies
 from ssi.node.process.driver import Driver
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle import peer as life
+from ssi.node.process.lifecycle.body import BodyPhase
 from ssi.node.process.lifecycle.effects import Effect
 from ssi.node.process.lifecycle.peer import GroupPeer
 from ssi.node.process.lifecycle.table import Cell
@@ -33,7 +34,7 @@ class GroupsUsed(Request[None], kind="groups-used"):
 
 
 class GroupRenamed(Request[None], kind="groups-renamed"):
-    """The process `group` has ended. A group that it has led also has the number `known_as`."""
+    """The process `group` ends or moves. A group that it leads also has the number `known_as`."""
 
     group: Pid
     known_as: Pid
@@ -90,15 +91,19 @@ class Groups(Driver[GroupPeer]):
         return foreign.union(*(peer.renamed.values() for peer in self))
 
     def renamed_to(self, known_as: int) -> set[int]:
-        """Return the groups without a leader that also have the number `known_as`."""
+        """Return the groups that also have the number `known_as`."""
         pairs = (pair for peer in self for pair in peer.renamed.items())
         return {group for group, number in pairs if number == known_as}
 
-    async def report(self) -> None:
-        """Tell their homes of the groups and sessions that a body may have left behind."""
-        ending = [body for body in self._bodies if body.ends and body.pid != body.known_as]
+    async def report(self, pid: int = 0) -> None:
+        """Tell their homes of the groups and sessions that a body may have left behind.
+
+        `pid` is a process that ends or moves.
+        """
+        here = (body for body in self._bodies if body.pid and body.phase is not BodyPhase.OVER)
+        renamed = [body for body in here if body.pid == pid != body.known_as]
         await self._report_numbers()
-        for body in ending:
+        for body in renamed:
             # The group's home knows of all members, but may die before the members here.
             nodes = {self._rpc.node, origin_of(body.pid)}
             await self._rpc.ask_all(nodes, GroupRenamed(body.pid, body.known_as))

@@ -12,6 +12,7 @@ from ssi.node.process.ghosts import Ghosts
 from ssi.node.process.groups import Groups
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.body import Body
+from ssi.node.process.lifecycle.ghost import GhostKind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.transit import UNBORN, Transit, find_transit
 from ssi.node.process.standins import StandIns
@@ -51,7 +52,7 @@ class Locator:
         ghosts.locate = bodies.locate = self.locate
         self.kept: set[int] = set()
         """Processes that only keep the memory of a process that has left."""
-        self.on_move: list[Callable[[int], Awaitable[None]]] = [lambda _: groups.report()]
+        self.on_move: list[Callable[[int], Awaitable[None]]] = [groups.report]
         """Callbacks for a process that is about to arrive or leave."""
         self.on_arrival: list[Callable[[int, int], None]] = []
         """Callbacks that take the PID and the source node of each process that has moved here."""
@@ -181,6 +182,11 @@ class Locator:
     def is_ghost(self, pid: int) -> bool:
         """Return whether `pid` is a ghost here."""
         return self.ghosts.find(pid) is not None
+
+    def is_left_behind(self, pid: int) -> bool:
+        """Return whether `pid` is a placeholder or remnant here, which may miss later moves."""
+        ghost = self.ghosts.find(pid)
+        return ghost is not None and ghost.now.kind is not GhostKind.GHOST
 
     def is_spread(self, group: int) -> bool:
         """Return whether a group has, or may have, members on other nodes."""

@@ -13,7 +13,7 @@ import errno
 import os
 import select
 import signal
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural
@@ -122,12 +122,13 @@ class Pidfds(Owner):
     async def _find(self, thread: int, fd: int, number: int) -> tuple[int, int]:
         """Return the PID and start time of a pidfd's process; zeroes if the kernel can send.
 
-        A ghost forwards all signals but SIGSTOP.
+        A ghost forwards all signals but SIGSTOP, and a placeholder none.
         """
         if _is_device(thread, fd):
             handle = await self._device.find_handle(read_caller(thread).pid, fd)
             return _unpack(handle) if kind_of(handle) == ObjectKind.PROCESS else (0, 0)
-        if number == signal.SIGSTOP and self._locator.is_ghost(pid := _pid_of(thread, fd)):
+        pid, locator = _pid_of(thread, fd), self._locator
+        if locator.is_left_behind(pid) or (number == signal.SIGSTOP and locator.is_ghost(pid)):
             return pid, 0
         return 0, 0
 
@@ -201,10 +202,10 @@ class Pidfds(Owner):
         return self._locator.is_ghost(pid) or not self._locator.only_holds_pid(pid)
 
 
-def find_watchers(pid: int, skipped: Collection[int]) -> Iterator[int]:
+def find_watchers(pid: int) -> Iterator[int]:
     """Yield the other local processes that have one of the kernel's own pidfds of `pid`."""
     for other in list_others(pid):
-        opened = () if other in skipped else list_open(other)
+        opened = list_open(other)
         if any(name.startswith(_NATIVE) and _pid_of(other, fd) == pid for fd, name in opened):
             yield other
 

@@ -288,7 +288,7 @@ class Handover:
         if departure.is_reversible:
             return
         await departure.dump.hold()
-        await self._bodies.report_groups()
+        await self._bodies.report_groups(departure.first.pid)
         # A ghost takes no report of this node once it names the target.
         first, bodies = departure.first, departure.bodies
         await self._bodies.wait_for(

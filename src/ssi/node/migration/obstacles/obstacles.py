@@ -34,6 +34,7 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import links, locks
 from ssi.node.migration.files.links import DELETED
+from ssi.node.migration.memory import pagers
 from ssi.node.migration.obstacles import (
     datagrams,
     semaphores,
@@ -158,10 +159,16 @@ class Obstacles:
         if self._locator.bodies.find(pid):
             # A parent keeps a placeholder, which ends with the process.
             found += (
-                f"process {other} has a pidfd that would report the move as an end"
-                for other in find_watchers(pid, {parent_of(pid)})
+                f"process {other} has a pidfd that could report the move as an end"
+                for other in find_watchers(pid)
+                if other != parent_of(pid) and not _is_pager(other)
             )
         return found
+
+
+def _is_pager(pid: int) -> bool:
+    """Return whether a process is a pager, for whose end a move waits; raises OSError."""
+    return os.readlink(f"/proc/{pid}/exe").endswith(pagers.PROGRAM)
 
 
 async def _run_unless_blocked(look: Callable[[], list[str]]) -> list[str]:

@@ -27,7 +27,7 @@ class GroupPeer(TableEntry):
     used: frozenset[int] = frozenset()
     """This node's numbers that the other node uses."""
     renamed: dict[int, int] = field(default_factory=dict)
-    """The other node's number for each group whose ended leader had another PID than its ghost."""
+    """The other node's number for each group whose leader has got another PID than its ghost."""
     recent: frozenset[int] = frozenset()
     """The numbers that the other node has reported since this node last asked."""
     reported: frozenset[int] = frozenset()
@@ -65,7 +65,7 @@ def on_reported(peer: GroupPeer, numbers: Collection[int], listings: int) -> Gro
 
 
 def on_renamed(peer: GroupPeer, group: int, known_as: int) -> GroupPeer:
-    """The leader of `group` has ended, whose ghost had the other node's PID `known_as`."""
+    """The leader of `group` ends or moves, whose ghost has the other node's PID `known_as`."""
     return replace(peer, renamed={**peer.renamed, group: known_as}).do(Do.RESERVE)
 
 
