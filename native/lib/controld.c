@@ -94,17 +94,20 @@ void vsyslog(int priority, const char *format, va_list words)
 /*
  * Any error would end the thread for queries, and dlm_tool would hang from then on. So a signal, such
  * as an agent's SIGCHLD, interrupts nothing, and another user than root seems to hang up at once.
+ *
+ * No fence agent may inherit a connection. dlm_tool reads until the connection's end, and the agent
+ * may wait for the turn of the agent that runs this dlm_tool.
  */
 int accept(int listener, struct sockaddr *address, socklen_t *size)
 {
-	const int fd = (int)TEMP_FAILURE_RETRY(accept4(listener, address, size, 0));
+	const int fd = (int)TEMP_FAILURE_RETRY(accept4(listener, address, size, SOCK_CLOEXEC));
 	struct ucred caller;
 	socklen_t length = sizeof(caller);
 
 	if (fd < 0 || (!getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &caller, &length) && !caller.uid))
 		return fd;
 	close(fd);
-	return open("/dev/null", O_RDWR);
+	return open("/dev/null", O_RDWR | O_CLOEXEC);
 }
 
 /* corosync's events are datagrams. Has the kernel note when each is sent. */
