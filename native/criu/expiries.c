@@ -16,14 +16,15 @@
 #define EXPIRIES "expiries"
 
 struct expiry {
-	int32_t thread, is_shared;
+	int32_t pid, thread;
+	int64_t is_shared;
 	siginfo_t info;
 };
 
-static int save_queue(pid_t thread, uint32_t flags)
+static int save_queue(pid_t pid, pid_t thread, uint32_t flags)
 {
 	struct __ptrace_peeksiginfo_args place = { .flags = flags, .nr = 1 };
-	struct expiry one = { .thread = thread, .is_shared = flags != 0 };
+	struct expiry one = { .pid = pid, .thread = thread, .is_shared = flags != 0 };
 
 	for (; ptrace(PTRACE_PEEKSIGINFO, thread, &place, &one.info) == 1; place.off++)
 		if (one.info.si_code == SI_TIMER || (one.info.si_code == SI_KERNEL && one.info.si_signo == SIGALRM)) {
@@ -43,10 +44,10 @@ int save_expiries(pid_t pid)
 
 	if (!threads)
 		return -ESRCH;
-	failure = save_queue(pid, PTRACE_PEEKSIGINFO_SHARED);
+	failure = save_queue(pid, pid, PTRACE_PEEKSIGINFO_SHARED);
 	while (!failure && (entry = readdir(threads)))
 		if (entry->d_name[0] != '.')
-			failure = save_queue((pid_t)strtol(entry->d_name, NULL, 10), 0);
+			failure = save_queue(pid, (pid_t)strtol(entry->d_name, NULL, 10), 0);
 	(void)closedir(threads);
 	return failure;
 }

@@ -24,6 +24,8 @@
  * addresses, the PID, and whether the pages follow on request (1) or go at once (0). */
 #define MOVE_PAGES "SSI_PAGES"
 #define MOVE_PAGES_WORDS "%d,%d,%d,%d"
+/* Set if the process's descendants are dumped or restored with it. */
+#define MOVE_TREE "SSI_TREE"
 
 /* The nice value of a move's work, for which the frozen process waits. */
 enum { MOVE_NICE = -15 };
@@ -31,22 +33,24 @@ enum { MOVE_NICE = -15 };
 enum { MOVE_ID = 32, MOVE_MAX = 4096 };
 
 enum move_question {
-	MOVE_DUMPED = 1,  /* the images are written, the process is held; the answer may take
-			   * long; number: the PID of the memory keeper, or 0 */
-	MOVE_FILE = 2,	  /* number: a file entry; the answer has its descriptor */
-	MOVE_READY = 3,	  /* the process is restored and held; the answer may take long */
-	MOVE_DONE = 4,	  /* the verdict for DUMPED is carried out; number: 0 or a negative
-			   * errno */
-	MOVE_HOME = 5,	  /* a ghost requests its next program; the answer has the images'
-			   * descriptor */
-	MOVE_HELD = 6,	  /* from now on the process ends with CRIU; answered like DUMPED */
-	MOVE_CRIU = 7,	  /* the caller goes on as the CRIU that restores the process */
-	MOVE_LOCK = 8,	  /* process number waits for a lock of the restored process */
-	MOVE_BEGIN = 9,	  /* nothing has been done to the process yet; the answer has the connection */
-	MOVE_BACK = 10,	  /* the restore in a ghost's place has failed; the answer says how to
-			   * become the ghost again */
-	MOVE_KEPT = 11,	  /* number: a descriptor of the ghost; the answer has a duplicate */
-	MOVE_FROZEN = 12, /* process number stands still, and nothing is written yet */
+	MOVE_DUMPED = 1,       /* the images are written, the process is held; the answer may take
+				* long; number: the PID of the memory keeper, or 0 */
+	MOVE_FILE = 2,	       /* number: a file entry; the answer has its descriptor */
+	MOVE_READY = 3,	       /* the process is restored and held; the answer may take long */
+	MOVE_DONE = 4,	       /* the verdict for DUMPED is carried out; number: 0 or a negative
+				* errno */
+	MOVE_HOME = 5,	       /* a ghost requests its next program; the answer has the images'
+				* descriptor */
+	MOVE_HELD = 6,	       /* from now on the process ends with CRIU; answered like DUMPED */
+	MOVE_CRIU = 7,	       /* the caller goes on as the CRIU that restores the process */
+	MOVE_LOCK = 8,	       /* process number waits for a lock of the restored process */
+	MOVE_BEGIN = 9,	       /* nothing has been done to the process yet; the answer has the connection */
+	MOVE_BACK = 10,	       /* the restore in a ghost's place has failed; the answer says how to
+				* become the ghost again */
+	MOVE_KEPT = 11,	       /* number: a descriptor of the ghost; the answer has a duplicate */
+	MOVE_FROZEN = 12,      /* process number stands still, and nothing is written yet */
+	MOVE_TERMINAL = 13,    /* number: a session; the answer has its terminal and foreground group */
+	MOVE_SOCKET_FILE = 14, /* number: the caller's descriptor of the file; the answer has the server's IDs */
 };
 
 enum move_verdict {

@@ -27,6 +27,7 @@
 #include "pagesource.h"
 #include "loose.h"
 #include "move.h"
+#include "proc.h"
 #include "transfer.h"
 
 /* From criu/include/criu-plugin.h, which is a stable interface. */
@@ -53,7 +54,25 @@ extern struct plugin CR_PLUGIN_DESC;
 
 enum { AGAIN_MS = 200 };
 
-static pid_t held;
+/* The held processes, each after its parent. */
+static pid_t *held;
+static size_t held_count;
+
+static bool add_held(pid_t pid)
+{
+	pid_t *more = reallocarray(held, held_count + 1, sizeof(*held));
+
+	if (!more)
+		return false;
+	held = more;
+	held[held_count++] = pid;
+	return true;
+}
+
+static bool end_with_criu(pid_t pid)
+{
+	return !ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL);
+}
 
 /* -- the daemon ------------------------------------------------------------------------------- */
 
@@ -70,10 +89,12 @@ static uint32_t ask(uint32_t question, int number)
 
 /* -- leaving ---------------------------------------------------------------------------------- */
 
+/* CRIU calls this for each process, when all are frozen. */
 static int on_process(int pid)
 {
-	held = pid;
-	return ask(MOVE_FROZEN, pid) == MOVE_CONTINUE ? 0 : -1;
+	if (!add_held(pid))
+		return -1;
+	return held_count > 1 || ask(MOVE_FROZEN, pid) == MOVE_CONTINUE ? 0 : -1;
 }
 
 static int dump_file(int fd, int id)
@@ -105,27 +126,25 @@ static int dump_socket(int fd, int id)
 	return 0;
 }
 
-static void kill_held(void)
+static void kill_held(pid_t pid)
 {
-	pid_t pid;
-	int status;
+	siginfo_t info;
 
-	(void)kill(held, SIGKILL);
+	(void)kill(pid, SIGKILL);
 	/* Reap the threads first, which CRIU traces too: the process does not end before. */
-	do
-		pid = waitpid(-1, &status, __WALL);
-	while (pid >= 0 && (pid != held || WIFSTOPPED(status)));
+	while (!waitid(P_PID, (id_t)pid, &info, WEXITED | WNOHANG | WNOWAIT | __WALL))
+		(void)waitpid(-1, NULL, __WALL);
 }
 
 /* Turns the held process into the ghost that the answer describes. Returns 0, or a negative errno. */
-static int become_ghost(void)
+static int become_ghost(pid_t pid)
 {
 	char *words[GHOST_ARGS];
 	char **variables = unpack_argv(&answer, words, GHOST_ARGS);
 
 	if (!variables || !words[0] || answer.packet.head.variables != 1)
 		return -EPROTO;
-	return become(held, words, variables[0]);
+	return become(pid, words, variables[0]);
 }
 
 /* Returns the PID of the memory keeper, 0 if all memory has been sent, or a negative errno. */
@@ -140,40 +159,58 @@ static int keep(void)
 	if (sscanf(words, MOVE_PAGES_WORDS, &connection, &file, &pid, &follow) != 4)
 		return -EINVAL;
 	if (!follow)
-		return send_memory(connection, file, held);
-	keeper = keep_memory(held);
+		return send_memory(connection, file, held[0]);
+	keeper = keep_memory(held[0]);
 	if (keeper < 0)
 		return keeper;
-	failure = serve(connection, held, keeper);
+	failure = serve(connection, held[0], keeper);
 	return failure ? failure : keeper;
+}
+
+/* Carries out the verdict on each descendant. Returns 0, or a negative errno. */
+static int release_descendants(void)
+{
+	int failure = 0;
+
+	for (size_t i = 1; i < held_count; i++) {
+		const bool stays_as_ghost = ask(MOVE_HELD, held[i]) == MOVE_GHOST;
+		const int result = stays_as_ghost ? become_ghost(held[i]) : 0;
+
+		if (!stays_as_ghost || result)
+			kill_held(held[i]);
+		failure = result ? result : failure;
+	}
+	return failure;
 }
 
 static void leave(int stage, int result)
 {
 	static struct looses threads;
 	uint32_t verdict;
-	int kept, failure = 0;
+	int kept = 0, failure = 0, later;
 
 	if (stage != STAGE_DUMP || result || !held || !getenv(MOVE_VARIABLE))
 		return;
-	kept = save_expiries(held);
+	for (size_t i = 0; i < held_count && !kept; i++)
+		kept = save_expiries(held[i]);
 	if (!kept)
 		kept = keep();
 	verdict = ask(MOVE_DUMPED, kept);
 	/* From here on the process ends, and the keeper's memory must stay unchanged. */
 	if (kept > 0 && verdict != MOVE_CONTINUE)
-		failure = loosen(held, &threads);
+		failure = loosen(held[0], &threads);
 	if (verdict == MOVE_HOLD && !failure) {
-		(void)ptrace(PTRACE_SETOPTIONS, held, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL);
-		verdict = ask(MOVE_HELD, held);
+		for (size_t i = 0; i < held_count; i++)
+			(void)end_with_criu(held[i]);
+		verdict = ask(MOVE_HELD, held[0]);
 	}
 	switch (verdict) {
 	case MOVE_KILL:
-		kill_held();
+		kill_held(held[0]);
 		break;
 	case MOVE_GHOST:
 		if (!failure)
-			failure = become_ghost();
+			failure = become_ghost(held[0]);
 		if (failure)
 			tie(&threads);
 		break;
@@ -181,7 +218,8 @@ static void leave(int stage, int result)
 		tie(&threads);
 		return;
 	}
-	(void)ask(MOVE_DONE, failure);
+	later = release_descendants();
+	(void)ask(MOVE_DONE, failure ? failure : later);
 }
 
 /* -- arriving --------------------------------------------------------------------------------- */
@@ -191,13 +229,35 @@ static int restore_file(int id)
 	return ask(MOVE_FILE, id) == MOVE_CONTINUE ? answer.fd : -1;
 }
 
+static void hold_children(pid_t parent)
+{
+	char name[sizeof("task/4194304/children")];
+	FCLOSED FILE *list = NULL;
+	int child;
+
+	(void)snprintf(name, sizeof(name), "task/%d/children", parent);
+	list = read_proc(parent, name);
+	while (list && fscanf(list, "%d", &child) == 1)
+		if (end_with_criu(child) && !add_held(child))
+			_exit(EXIT_FAILURE);
+}
+
+/* CRIU calls this for each process, when all are restored. One verdict serves them all. */
 static int arrive(int pid)
 {
-	/* If CRIU dies, the process must not run: ssid has given no verdict. */
-	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL);
-	if (ask(MOVE_READY, pid) != MOVE_CONTINUE)
-		(void)syscall(SYS_kill, pid, SIGKILL); /* preload.c's kill() would wait for a
-							* ghost */
+	if (held)
+		return 0;
+	/* If CRIU dies, no process must run: ssid has given no verdict. */
+	(void)end_with_criu(pid);
+	if (!add_held(pid))
+		_exit(EXIT_FAILURE);
+	for (size_t i = 0; i < held_count && getenv(MOVE_TREE); i++)
+		hold_children(held[i]);
+	if (ask(MOVE_READY, pid) == MOVE_CONTINUE)
+		return 0;
+	/* preload.c's kill() would wait for a ghost. */
+	for (size_t i = 0; i < held_count; i++)
+		(void)syscall(SYS_kill, held[i], SIGKILL);
 	return 0;
 }
 

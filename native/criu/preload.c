@@ -9,6 +9,7 @@
  *   restore fails, the task becomes that ghost again.
  * - Children stay where they are: CRIU sees none. On the target the task forks a placeholder for
  *   each child on another node; a placeholder is a ghost of that child (../bin/onnode.c).
+ *   A family goes as a whole instead (tree.h).
  * - Takers, which share the task's descriptors, wait for its locks: the process must be restored
  *   and held before the source releases the locks. ssid waits until the process has all locks.
  * - /proc is the kernel's own, not the cluster's, and so are /dev and the terminals in /dev/pts. A
@@ -66,6 +67,7 @@
 #include "priorities.h"
 #include "proc.h"
 #include "traced.h"
+#include "tree.h"
 #include "unlinked.h"
 #include "cuts.h"
 #include "waits.h"
@@ -122,7 +124,7 @@ static const char *choose_path(const char *path, char *room)
 
 	if (!strcmp(path, KNOWN))
 		return KNOWN_HERE;
-	if (length >= end && !strcmp(path + length - end, CHILDREN))
+	if (length >= end && !strcmp(path + length - end, CHILDREN) && !is_tree())
 		return "/dev/null";
 	if (strncmp(path, "/proc", 5) || (path[5] && path[5] != '/') || length + sizeof(REAL_PROC) > LONGEST)
 		return path;
@@ -186,14 +188,16 @@ int stat64(const char *path, struct stat64 *found)
 }
 
 /* CRIU takes /dev/tty along only beside a pseudo terminal whose foreground is the session's leader.
- * As tty0, of which CRIU knows nothing, /dev/tty goes to the plugin and stays with the ghost. */
+ * As tty0, of which CRIU knows nothing, /dev/tty goes to the plugin and stays with the ghost. All
+ * terminals of a family go to the plugin. */
 int fstat64(int fd, struct stat64 *found)
 {
 	int result;
 
 	FIND_NEXT(fstat64);
 	result = next(fd, found);
-	if (!result && S_ISCHR(found->st_mode) && found->st_rdev == makedev(TTYAUX_MAJOR, 0))
+	if (!result && S_ISCHR(found->st_mode) &&
+	    (is_tree() ? is_terminal(found->st_rdev) : found->st_rdev == makedev(TTYAUX_MAJOR, 0)))
 		found->st_rdev = makedev(TTY_MAJOR, 0);
 	if (!result)
 		hide_content(fd, found);
@@ -244,10 +248,10 @@ static bool is_criu;
 static bool is_restored;
 
 /* This process counts as the task before the roles change, and so does each process that does not
- * go on as CRIU: the task's children are not CRIU's. */
+ * go on as CRIU: the task's children are not CRIU's. A family's children are, once the roles have changed. */
 static bool is_task(void)
 {
-	return !is_criu && getenv(MOVE_PLACE);
+	return !is_criu && getenv(MOVE_PLACE) && !(is_restored && is_tree());
 }
 
 int sigprocmask(int how, const sigset_t *set, sigset_t *before)
@@ -445,6 +449,9 @@ static long change_roles(void)
 	count_timers_anew();
 	find_clocks();
 	is_restored = true;
+	/* Only its parent hears that a descendant's restore has failed. */
+	if (is_tree())
+		(void)sigprocmask(SIG_UNBLOCK, &child, NULL);
 	return 0;
 }
 
@@ -624,7 +631,9 @@ long our_syscall(long number, long a, long b, long c, long d, long e, long f)
 /* setsid() succeeds for a process that leads its session already. */
 pid_t setsid(void)
 {
-	return getsid(0) == getpid() ? getpid() : next_setsid();
+	const pid_t session = getsid(0) == getpid() ? getpid() : next_setsid();
+
+	return session > 0 && is_restored && is_tree() && !take_terminal() ? -1 : session;
 }
 
 /* -- locks ------------------------------------------------------------------------------------ */
@@ -742,6 +751,8 @@ int bind(int fd, const struct sockaddr *address, socklen_t size)
 	const int on = 1;
 
 	FIND_NEXT(bind);
+	if (is_restored && is_tree() && address->sa_family == AF_UNIX && address->sa_data[0])
+		return rebind(fd, (const struct sockaddr_un *)address);
 	if (is_restored && address->sa_family == AF_INET)
 		(void)setsockopt(fd, IPPROTO_IP, IP_TRANSPARENT, &on, sizeof(on));
 	else if (is_restored && address->sa_family == AF_INET6)
@@ -912,13 +923,39 @@ static bool is_stopped(pid_t pid)
 	       info.si_signo != SIGTRAP;
 }
 
+/* One thread of each process that a signal had stopped before the dump. */
+static pid_t *stopped;
+static size_t stopped_count;
+
+static bool was_stopped(pid_t thread)
+{
+	char path[LONGEST];
+
+	for (size_t i = 0; i < stopped_count; i++) {
+		(void)snprintf(path, sizeof(path), REAL_PROC "/%d/task/%d", stopped[i], thread);
+		if (!access(path, F_OK))
+			return true;
+	}
+	return false;
+}
+
+static void add_stopped(pid_t thread)
+{
+	pid_t *more = was_stopped(thread) ? NULL : reallocarray(stopped, stopped_count + 1, sizeof(*stopped));
+
+	if (!more)
+		return;
+	stopped = more;
+	stopped[stopped_count++] = thread;
+}
+
 /* CRIU continues a thread that a signal has stopped, and waits until its own PTRACE_INTERRUPT stops
  * the thread again. A thread that was about to stop at CRIU's interrupt stops once for both: so
  * this wrapper interrupts the thread again. */
 long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *data)
 {
 	static pid_t interrupted;
-	static bool was_stopped, is_loaded;
+	static bool is_loaded;
 	long result;
 
 	FIND_NEXT(ptrace);
@@ -935,7 +972,7 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 	if (request == PTRACE_CONT && pid == interrupted) {
 		interrupted = 0;
 		if (!data && is_stopped(pid)) {
-			was_stopped = true;
+			add_stopped(pid);
 			(void)next(PTRACE_INTERRUPT, pid, NULL, NULL);
 		}
 	}
@@ -943,7 +980,7 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 	if (request == PTRACE_SETREGSET && !getenv(MOVE_PLACE))
 		lend_priority(pid);
 	/* A stopped process must not perform its calls. */
-	if (request == PTRACE_DETACH && !keep_interrupted(pid) && (getenv(MOVE_PLACE) ? is_criu : !was_stopped) &&
+	if (request == PTRACE_DETACH && !keep_interrupted(pid) && (getenv(MOVE_PLACE) ? is_criu : !was_stopped(pid)) &&
 	    release_thread(pid))
 		return 0;
 	if (request == PTRACE_DETACH)
@@ -952,7 +989,7 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 	/* CRIU saves these registers, and gives them back to a thread that stays. */
 	if (!result && request == PTRACE_GETREGSET && (uintptr_t)address == NT_PRSTATUS && !getenv(MOVE_PLACE) &&
 	    ((struct iovec *)data)->iov_len == sizeof(struct user_regs_struct)) {
-		if (was_stopped)
+		if (was_stopped(pid))
 			note_stopped(pid, ((struct iovec *)data)->iov_base);
 		else
 			note_cut(pid, ((struct iovec *)data)->iov_base);

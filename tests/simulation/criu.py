@@ -8,6 +8,7 @@ import contextlib
 import errno
 import os
 import shutil
+from types import SimpleNamespace
 from typing import NamedTuple
 
 from simulation.ghost import GhostProgram
@@ -19,6 +20,7 @@ from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.criu.watched import STILL_S, CriuKilled, Fate
 from ssi.node.migration.move.descriptors import Sorted
+from ssi.node.migration.tree.commons import Objects
 from ssi.node.objects.connections.moving import NONE
 
 
@@ -26,6 +28,8 @@ class Image(NamedTuple):
     parent: int
     is_stopped: bool
     signals: frozenset[int]
+    status: int | None
+    """Of a zombie."""
 
 
 class Plugin(Program):
@@ -80,27 +84,31 @@ class Plugin(Program):
 class Dumper(Plugin):
     """`criu dump`."""
 
-    async def run(self, pids):
-        if await self.may_continue(Question.BEGIN) and await self._dump(pids):
+    async def run(self, pid, is_tree):
+        if await self.may_continue(Question.BEGIN) and await self._dump(pid, is_tree):
             await self._await_verdict()
         self.process.end(0)
 
-    async def _dump(self, pids):
-        found = [self.node.processes.get(pid) for pid in pids]
-        if not all(one and one.runs for one in found):
+    async def _dump(self, pid, is_tree):
+        if not (first := self.node.processes.get(pid)):
             return False
-        self.trace(found)
-        if not await self.may_continue(Question.FROZEN, pids[0]):
+        found = first.tree if is_tree else [first]
+        living = [one for one in found if not one.is_reapable]
+        if not first.runs or any(one.tracer for one in found):
+            return False
+        self.trace(living)
+        if not await self.may_continue(Question.FROZEN, pid):
             return False
         self.node.images[self.move] = {
             one.pid: Image(
                 one.parent.pid if one.parent else 1,
                 one.is_stopped,
                 frozenset({*one.received, *one.pending}),
+                one.status,
             )
             for one in found
         }
-        return all(one.status is None for one in found)
+        return all(one.status is None for one in living)
 
     async def _await_verdict(self):
         first, failure = await self.ask(Question.DUMPED), 0
@@ -151,12 +159,14 @@ class Restored(Plugin):
         for pid, *_, node in absent:
             GhostProgram(Process(self.node, pid, self.process), node)
         for pid in descendants:
-            Process(self.node, pid, self.node.processes[images[pid].parent])
+            Process(self.node, pid, self.node.processes[images[pid].parent]).status = images[
+                pid
+            ].status
         return True
 
     async def _hold(self, restorer):
         images = self.node.images[self.move]
-        restorer.trace([self.node.processes[pid] for pid in images])
+        restorer.trace([self.node.processes[pid] for pid in images if images[pid].status is None])
         restorer.kills_at_exit = True
         for process in restorer.traced:
             UserProgram(process)
@@ -212,7 +222,7 @@ class Criu:
     """One ssid's Criu. The images are in `node.images`."""
 
     learn_kernel = returns_later(None)
-    prepare_images = returns_later(ClockReadings(0, 0, 0))
+    prepare_images = returns(ClockReadings(0, 0, 0))
     choose_mode = returns(TransferMode.BY_CRIU)
     count_pages = count_own = spent = find_highest = returns(0)
     has_lost_first = has_events = returns(False)
@@ -231,6 +241,11 @@ class Criu:
     def check_right(self, pid, _):
         self.ssid.kernel.read_caller(pid)
 
+    def look_at(self, pid, *, is_tree):
+        below = self.ssid.kernel.list_tree(pid)[1:] if is_tree else []
+        living = [one for one in below if self._node.processes[one].status is None]
+        return SimpleNamespace(first=pid, pids=[pid, *living])
+
     def find_lost(self, pid):
         self.ssid.kernel.read_status(pid)
         return ""
@@ -244,10 +259,10 @@ class Criu:
         with self.ssid.effect():
             shutil.rmtree(directory, ignore_errors=True)
 
-    def start_dump(self, move, pids, *_):
+    def start_dump(self, move, pid, *_, is_tree):
         with self.ssid.effect():
             dumper = Dumper(Process(self._node), move)
-            self.ssid.world.spawn(dumper.run(pids))
+            self.ssid.world.spawn(dumper.run(pid, is_tree))
         return self.watch(dumper.process.pid)
 
     def watch(self, pid, start_time=None):
@@ -280,7 +295,7 @@ class Belongings:
     """The descriptors, locks, connections, pagers and obstacles of processes that have none."""
 
     sort = returns_later(Sorted())
-    list_left = find = returns_later(())
+    list_left = find = find_among = returns_later(())
     close = check = wait = stay = follow = open_ports = returns_later(None)
     refuse = settle = settle_others = returns_later(None)
     hold = expect = kill = returns(None)
@@ -292,3 +307,17 @@ class Belongings:
 
     async def begin(self, *_, **__):
         """Takes no time: CRIU must not have its verdict at the point "arrival-ended"."""
+
+
+class Commons:
+    """The terminals, FIFOs and servers of families that have none."""
+
+    save = returns(Objects())
+    has_newcomer = knows = returns(False)
+    release = claim = close = returns_later(None)
+
+    def __init__(self, ssid):
+        self.ssid = ssid
+
+    def make_copies(self, _):
+        return self

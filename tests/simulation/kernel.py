@@ -96,6 +96,10 @@ class Process:
     def children(self):
         return [one for one in self.node.processes.values() if one.parent is self]
 
+    @property
+    def tree(self):
+        return [self, *(one for child in self.children for one in child.tree)]
+
     def _tell_parent(self):
         self.node.changes.notify()
         if self.parent and not self.tracer:
@@ -219,6 +223,9 @@ class Kernel:
 
     def list_children(self, pid):
         return [child.pid for child in self._read(pid, "children", [])]
+
+    def list_tree(self, pid):
+        return [one.pid for one in self._read(pid, "tree", [])] or [pid]
 
     def exists(self, pid):
         return pid in self._all

@@ -54,17 +54,20 @@ class Story:
 
     # -- people ----------------------------------------------------------------------------------
 
-    def move(self, pid, node, asker=0, descendants=()):
+    def move(self, pid, node, asker=0, *, is_tree=False):
         """Run `migrate` on node `asker` + 1; the task returns the reason for a refusal."""
 
         async def move(ssid):
             try:
-                await ssid.moves.departures.move(pid, node.number, ROOT, descendants=descendants)
+                await ssid.moves.departures.move(pid, node.number, ROOT, is_tree=is_tree)
             except SsiError as error:
                 return str(error)
             return ""
 
         return self._request(self.world.nodes[asker % 3 + 1], move)
+
+    def move_family(self, _, node, asker=0):
+        return self.move(PID, node, asker, is_tree=True)
 
     def fork(self, pid, *_):
         for process in self.world.list_running(pid):

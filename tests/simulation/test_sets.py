@@ -29,7 +29,7 @@ async def make_family(world, kind):
 
 
 def move_all(story, target):
-    return story.move(PID, story.world.nodes[target], descendants=list(story.parents)[1:])
+    return story.move_family(PID, story.world.nodes[target])
 
 
 @pytest.mark.parametrize("dies", ["ssid", "node"])
@@ -73,17 +73,38 @@ def test_a_member_that_is_killed_meanwhile_dies_alone(kind):
     simulate(play, 0)
 
 
-@pytest.mark.parametrize(
-    ("generations", "target", "reason"),
-    [([1], 3, "would stay behind"), ([2], 3, "not its descendant"), ([1, 2], 1, "taken on node1")],
-)
-def test_a_refusal_leaves_all_where_they_are(generations, target, reason):
-    async def play(world):
-        story = await make_family(world, "bodies")
-        along = [list(story.parents)[index] for index in generations]
-        assert reason in await story.move(PID, world.nodes[target], descendants=along)
+@pytest.mark.parametrize("side", [2, TARGET], ids=["target", "source"])
+def test_descendants_return_to_their_ghosts_whenever_ssid_dies(side):
+    outcomes = []
+
+    async def play(effects, world):
+        story = await make_family(world, "mixed")
+        assert not await move_all(story, TARGET)
         await story.settle()
-        assert {story.where(pid) for pid in story.parents} == {2}
+        world.nodes[side].fuse = effects, False
+        move_all(story, 2)
+        await story.settle()
+        [place] = {story.where(pid) for pid in story.parents}
+        assert place
+        outcomes.append((place, bool(world.restarts)))
+        for pid in story.parents:
+            story.signal_by_ssid(pid, story.home, 0)
+        await story.finish()
+
+    for effects in itertools.count():
+        simulate(functools.partial(play, effects), effects)
+        if not outcomes[-1][1]:
+            break
+    assert outcomes[-1] == (2, False)
+
+
+def test_a_family_with_a_descendant_elsewhere_stays():
+    async def play(world):
+        story = await make_family(world, "at home")
+        *_, last = story.parents
+        assert not await story.move(last, world.nodes[2])
+        assert f"its descendant {last} runs on node2" in await move_all(story, TARGET)
+        assert [story.where(pid) for pid in story.parents] == [1, 1, 2]
         await story.finish()
 
     simulate(play, 0)

@@ -91,7 +91,21 @@ async def child_of_another_home(world):
     await story.finish(parent_first=world.random.random() < 0.3)
 
 
-@pytest.mark.parametrize("story", [one_process, parent_and_child, child_of_another_home])
+async def growing_family(world):
+    story = Story(world)
+    await story.begin(by_onnode=world.random.random() < 0.5)
+    await asyncio.sleep(1)
+    story.fork(story.fork(PID))
+    others = "exit", "signal_ghost", "signal_by_ssid", "stop", "resume", "kill_ssid", "cut", "crash"
+    for _ in range(2):
+        await play(story, ["move_family"] * 3 + ["fork"], others)
+        await story.settle()
+    await story.finish()
+
+
+@pytest.mark.parametrize(
+    "story", [one_process, parent_and_child, child_of_another_home, growing_family]
+)
 def test_the_invariants_hold(story):
     for seed in range(SEED, SEED + RUNS):
         simulate(story, seed, bad_luck=BAD_LUCK)

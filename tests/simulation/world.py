@@ -17,7 +17,7 @@ import tempfile
 import types
 from pathlib import Path
 
-from simulation.criu import Belongings, Criu, Restored
+from simulation.criu import Belongings, Commons, Criu, Restored
 from simulation.kernel import HOME, PID, Kernel, Process, returns, returns_later
 from simulation.launchers import Client, Launcher
 from simulation.network import Ics
@@ -274,7 +274,8 @@ class Ssid:
         )
         self.table.locator.stand_ins.devices_shown.set()
         names = "pagers", "obstacles", "files", "relays", "locks", "connections", "device"
-        equipment = Equipment(Criu(self), self.barrier, **dict.fromkeys(names, Belongings(self)))
+        parts = dict.fromkeys(names, Belongings(self))
+        equipment = Equipment(Criu(self), self.barrier, commons=Commons(self), **parts)
         self.moves = Moves(self.table, equipment, self.ics)
         self.world.random.shuffle(self.table.recovery.on_restart)
         for chores in self.table.recovery.chores.values():

@@ -9,7 +9,7 @@ from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import Artifact, ensure, read_record
 from ssi.host.disk import copy_disk
 
-OPTIONS = BuildOptions(include=("e2fsprogs", "entr", "inotify-tools", "make"))
+OPTIONS = BuildOptions(include=("e2fsprogs", "entr", "inotify-tools", "make", "nano", "tmux"))
 
 
 def make_prepared(report):

@@ -40,6 +40,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         const="-s",
         help="PID is a session's number: move the whole session",
     )
+    whom.add_argument(
+        "-t",
+        "--tree",
+        dest="kind",
+        action="store_const",
+        const="-t",
+        help="move PID with its descendants, and all that only they share",
+    )
     parser.add_argument("node", metavar="NODE", type=parse_node, help="the target node")
     parser.add_argument("pids", metavar="PID", nargs="+", help="a PID from `ssi ps`")
 

@@ -63,7 +63,7 @@ def _is_taken(fd: int, key: str, value: str) -> bool:
 def _list_functions() -> frozenset[str]:
     """Return the patches' functions; the read takes too long for ssid's loop."""
     text = Path("/proc/kallsyms").read_text()
-    return frozenset(re.findall(r" ((?:cuse_|file_hold_|gfs2_|prctl_)\w+)", text))
+    return frozenset(re.findall(r" ((?:cuse_|file_hold_|gfs2_|prctl_|unix_re)\w+)", text))
 
 
 def _function(name: str) -> Callable[[], bool]:
@@ -102,6 +102,7 @@ SUBSTITUTES = Feature(
     _function("prctl_substitute"),
     "a command from another node may get another parent and session",
 )
+REBIND = Feature("rebind", _function("unix_rebind"), "a family with a Unix server cannot move")
 
 ALL = (
     # The newest of the patches of gfs2 stands for all: an older package lacks some.
@@ -119,6 +120,7 @@ ALL = (
     Feature("queues", _function("cuse_mq_open"), "mq_open fails with ENOSYS"),
     FIFOS,
     Feature("sockets", _function("cuse_socket_find"), "another node's Unix socket refuses"),
+    REBIND,
     LOCALHOST,
     Feature("terminals", _option("devpts", "first", "0"), "all nodes have a /dev/pts/0"),
     Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),

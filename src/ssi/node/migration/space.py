@@ -23,6 +23,7 @@ from ssi.node.migration.move.members import SetMembers
 from ssi.node.migration.move.moves import Moves
 from ssi.node.migration.move.pinning import Pinning
 from ssi.node.migration.obstacles.obstacles import Obstacles
+from ssi.node.migration.tree.commons import Commons
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.relay.relays import Relays
 from ssi.node.porter.porter import Porter
@@ -69,6 +70,7 @@ class ProcessSpace:
         relays = Relays(self.porter, self.bodies)
         self.connections = Connections(settings, cluster, self.rpc, ics)
         self.obstacles = Obstacles(self.locator, self.foreign, self.connections, ics)
+        self.commons = Commons(cluster, self.porter)
         equipment = Equipment(
             Criu(),
             self._barrier,
@@ -79,12 +81,13 @@ class ProcessSpace:
             Locks(self.rpc, ics),
             self.connections,
             device,
+            self.commons,
         )
         self._moves = Moves(table, equipment, ics)
         self.departures = self._moves.departures
         self.pinning = Pinning(self.foreign, self.locator, ics)
-        self.saves = Saves(self.foreign, self.locator, self._moves.dumps, self.obstacles, ics)
-        self.restarts = Restarts(self.foreign, self.rpc, self.locator, self._barrier, ics)
+        self.saves = Saves(self.foreign, self.locator, self._moves.dumps, equipment, ics)
+        self.restarts = Restarts(self.foreign, self.rpc, self.locator, equipment, ics)
         self.members = SetMembers(cluster, self.rpc, self.locator, ics)
         Pidfds(self.foreign, self.rpc, self.locator, device, ics)
         self._known = asyncio.Event()

@@ -13,12 +13,11 @@ import contextlib
 import dataclasses
 import errno
 import functools
-import itertools
 import os
 import re
 import socket
 import stat
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -243,23 +242,6 @@ def list_others(pid: int) -> Iterator[int]:
             return
         seen.update(fresh)
         yield from fresh
-
-
-def find_sharers(pid: int, fds: Collection[int]) -> dict[int, list[tuple[int, int]]]:
-    """Return the other processes, with their descriptors, that have the files of `fds` open.
-
-    The search covers all PIDs of a node's range, and ssid, which has ends of its commands' pipes.
-    """
-    wanted: dict[str, list[int]] = {}
-    for fd in fds:
-        wanted.setdefault(os.readlink(f"/proc/{pid}/fd/{fd}"), []).append(fd)
-    found: dict[int, list[tuple[int, int]]] = {fd: [] for fd in fds}
-    ssid = [] if pid == os.getpid() or origin_of(os.getpid()) else [os.getpid()]
-    for other in itertools.chain(ssid, list_others(pid)) if fds else ():
-        for theirs, name in list_open(other):
-            for fd in wanted.get(name, []):
-                found[fd].append((other, theirs))
-    return found
 
 
 def list_open(pid: int) -> list[tuple[int, str]]:

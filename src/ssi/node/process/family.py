@@ -30,6 +30,7 @@ from ssi.node.process import messages
 from ssi.node.process.ghosts import STOPS_S
 from ssi.node.process.inquiries import NOBODY, Locate
 from ssi.node.process.lifecycle import ghost as life
+from ssi.node.process.lifecycle.body import BodyPhase
 from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.users import Users
@@ -66,6 +67,8 @@ class Family:
         self._ghosts.on_orphan = lambda ghost: self._tasks.spawn(self._end_orphan(ghost))
         self._settled: dict[int, asyncio.Event] = {}
         """An event for each arriving parent; its placeholders keep their state until the event."""
+        self.dismissed: set[int] = set()
+        """The held ghosts whose end is not the end of their processes."""
         self._tasks = Tasks()
         ics.serve(
             messages.ParentMoves.answered_by(self._answer_moved),
@@ -193,6 +196,38 @@ class Family:
         async with self._awake(above):
             await wait_until(reap, timeout_s=REAPED_S)
         return [pid for pid in ended if kernel.exists(pid) and not await self._is_needed(pid)]
+
+    async def dismiss(self, first: int, pids: Collection[int]) -> None:
+        """Kill the ghosts or copies of descendants unreported, and wait until they are gone."""
+        above, kernel = self._ghosts.find(first), self._kernel
+        present = [pid for pid in pids if kernel.exists(pid) or self._ghosts.find(pid)]
+        children = [pid for pid in present if kernel.parent_of(pid) == first]
+        for pid in present:
+            if above and pid in children:
+                self._ghosts.apply(above, life.on_drop, pid)
+            if ghost := self._ghosts.find(pid):
+                if ghost.now.held:
+                    self.dismissed.add(pid)
+                self._ghosts.apply(ghost, life.on_kill)
+            else:
+                kernel.kill(pid)
+
+        def is_gone() -> bool:
+            for pid in children:
+                if above and kernel.exists(pid) and kernel.read_zombie(pid) is not None:
+                    self._ghosts.apply(above, life.on_reap, pid)
+            return not any(map(kernel.exists, present))
+
+        async with self._awake(above) if above and children else contextlib.nullcontext():
+            await wait_until(is_gone, timeout_s=REAPED_S)
+        # A remnant ends with its last child.
+        if above and children and above.now.kind is GhostKind.REMNANT and above.now.users.gone:
+            await wait_until(lambda: not self._is_left(first), timeout_s=REAPED_S)
+
+    def _is_left(self, pid: int) -> bool:
+        bodies = (one for one in self.locator.bodies if one.phase is BodyPhase.LEFT)
+        is_known = self._ghosts.find(pid) or any(one.pid == pid for one in bodies)
+        return bool(is_known) or self._kernel.exists(pid)
 
     async def _is_needed(self, pid: int) -> bool:
         """Return whether a ghost serves a living process. A subreaper's ghost inherits such."""

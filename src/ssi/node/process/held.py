@@ -5,14 +5,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Collection
 
 from ssi.common.errors import SsiError
 from ssi.node.base.pids import origin_of
 from ssi.node.base.tasks import Tasks
+from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.process import messages
-from ssi.node.process.family import Family
+from ssi.node.process.family import REAPED_S, Family
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.orders import is_final
@@ -43,12 +45,14 @@ class HeldGhosts:
         ics.serve(messages.HoldGhost.answered_by(self._answer))
         recovery.serve(messages.ListBodies.answered_by(self._answer_list))
 
-    async def hold_all(self, node: int) -> None:
-        """Recreate the ghosts of bodies on `node` that this node started before its reboot."""
+    async def hold_all(self, node: int, only: Collection[int] | None = None) -> None:
+        """Recreate the ghosts that bodies on `node` have lost, as by this node's reboot."""
         self._ghosts.listing.add(node)
         try:
             for one in await self._family.rpc.ask(node, messages.ListBodies()):
-                await self._hold(one, node)
+                is_here = one.pid in self._family.locator.restoring
+                if not is_here and (only is None or one.pid in only):
+                    await self._hold(one, node)
         except SsiError as error:
             logger.warning("node%d does not list this node's bodies: %s", node, error)
         finally:
@@ -72,7 +76,17 @@ class HeldGhosts:
 
     async def _hold(self, request: messages.HoldGhost, node: int) -> bool:
         ghosts, pid, key = self._ghosts, request.pid, PREFIX + request.id
+
+        def is_dismissed() -> bool:
+            former = ghosts.get(request.id)
+            return (
+                former.now.phase is life.GhostPhase.KILLED if former else key in self._launcher.keys
+            )
+
+        # A family's failed arrival may have killed the former ghost just now.
+        await wait_until(lambda: not is_dismissed(), timeout_s=REAPED_S)
         if not ghosts.get(request.id) and not ghosts.find(pid):
+            ghosts.held_ends.forget(pid)
             ghost = ghosts.add(life.Ghost(request.id, pid, node, 0, held=True))
             program = Program([PROGRAM, str(node), "its-command"], {}, pid=pid, uid=request.uid)
             try:
@@ -108,5 +122,7 @@ class HeldGhosts:
         self._watched.add(pid)
         status = await self._launcher.wait(key)
         self._watched.discard(pid)
-        await self._family.report_held(pid, status)
+        if pid not in self._family.dismissed:
+            await self._family.report_held(pid, status)
+        self._family.dismissed.discard(pid)
         self._launcher.forget(key)

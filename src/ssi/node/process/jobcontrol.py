@@ -83,6 +83,14 @@ def list_children(parent: int) -> list[int]:
     return found
 
 
+def list_tree(pid: int) -> list[int]:
+    """Return a process and its descendants here, zombies too, each after its parent."""
+    found = [pid]
+    for parent in found:
+        found.extend(list_children(parent))
+    return found
+
+
 def _is_orphaned(group: int) -> bool:
     """Return whether no member's parent is in another group of the session, to continue it."""
     for pid in list_group(group):

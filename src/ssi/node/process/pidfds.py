@@ -27,10 +27,10 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.porter.frames import KIND_SHIFT, ObjectKind
 from ssi.node.porter.opened import kind_of
-from ssi.node.process.descriptors import list_open, list_others
 from ssi.node.process.device import PATH, Device, DeviceCall, Notify, Owner, Result
 from ssi.node.process.foreign import Foreign, is_forged, is_restorer, is_thread_of
 from ssi.node.process.inquiries import NOBODY, Inquiry, Locate, Reply
+from ssi.node.process.insiders import Insiders
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall
 from ssi.node.process.location import Locator
@@ -202,12 +202,12 @@ class Pidfds(Owner):
         return self._locator.is_ghost(pid) or not self._locator.only_holds_pid(pid)
 
 
-def find_watchers(pid: int) -> Iterator[int]:
-    """Yield the other local processes that have one of the kernel's own pidfds of `pid`."""
-    for other in list_others(pid):
-        opened = list_open(other)
-        if any(name.startswith(_NATIVE) and _pid_of(other, fd) == pid for fd, name in opened):
-            yield other
+def find_watchers(pid: int, inside: Insiders) -> Iterator[int]:
+    """Yield the outsiders that have one of the kernel's own pidfds of `pid`."""
+    for name, holders in inside.outside.items():
+        if name.startswith(_NATIVE):
+            found = {other for other, fd in holders if _pid_of(other, fd) == pid}
+            yield from sorted(found - {os.getpid()})
 
 
 def _unpack(handle: int) -> tuple[int, int]:

@@ -51,9 +51,9 @@ class ProcessTable:
         self.locator = Locator(cluster.node, ghosts, bodies, stand_ins, self.groups, kernel)
         self.foreign = Foreign(cluster, rpc, launcher, self.locator, ics)
         self.family = Family(rpc, self.locator, ics)
-        self._held = HeldGhosts(self.family, launcher, ics, recovery)
+        self.held = HeldGhosts(self.family, launcher, ics, recovery)
         Seeker(rpc, self.locator)
-        Witness(self.locator, self._held, ics)
+        Witness(self.locator, self.held, ics)
         recovery.chores[Recovered.ALL].append(porter.wait_ready)  # a leaving process gets a ghost
 
     async def recover(self) -> None:
@@ -68,5 +68,5 @@ class ProcessTable:
             # A node that is coming up has no such process, and may be waiting for this node.
             for node in view.alive - {self._cluster.node} - view.list_younger(self._cluster.node):
                 if view.state_of(node) is not NodeState.COMINGUP:
-                    group.create_task(self._held.hold_all(node))
+                    group.create_task(self.held.hold_all(node))
                     group.create_task(self.groups.ask(node))

@@ -19,8 +19,9 @@ _KINDS = {"group": SetKind.GROUP, "session": SetKind.SESSION}
 
 def _add_arguments(parser: AppletParser) -> None:
     parser.usage = (
-        "migrate [-w] [-g | -s] NODE PID...\n"
-        "       migrate --check | --pin | --unpin [-g | -s] PID..."
+        "migrate [-w] [-g | -s | -t] NODE PID...\n"
+        "       migrate --check [-g | -s | -t] PID...\n"
+        "       migrate --pin | --unpin [-g | -s] PID..."
     )
     instead = parser.add_mutually_exclusive_group()
     for name, text in (
@@ -51,6 +52,9 @@ def _add_arguments(parser: AppletParser) -> None:
         const=SetKind.SESSION,
         help="PID is a session's number: all its processes",
     )
+    whom.add_argument(
+        "-t", "--tree", action="store_true", help="PID with its descendants: all move, or none"
+    )
     parser.add_argument("node", metavar="NODE", help="the node's number")
     parser.add_argument("pid", metavar="PID", nargs="*", help="a process of any node")
 
@@ -66,16 +70,20 @@ async def _migrate(call: Invocation) -> int:
     numbers = list(map(parse_pid, words))
     if not numbers:
         raise UsageError("which process?", hint="migrate --help")
+    if options.tree and options.instead in {"pin", "unpin"}:
+        raise UsageError(f"--{options.instead} does not take --tree", hint="migrate --help")
     node = 0 if options.instead else parse_node(options.node)
 
     async def act(pid: int) -> int:
         if options.instead == "check":
-            found = await space.obstacles.ask(pid, caller)
+            found = await space.obstacles.ask(pid, caller, is_tree=options.tree)
             return await write_obstacles(call.output, pid, found, "move")
         if options.instead:
             await space.pinning.change(pid, caller, pinned=options.instead == "pin")
         else:
-            await space.departures.move(pid, node, caller, whole=options.whole)
+            await space.departures.move(
+                pid, node, caller, whole=options.whole, is_tree=options.tree
+            )
         return 0
 
     failed = 0

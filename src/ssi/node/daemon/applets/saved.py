@@ -19,7 +19,7 @@ from ssi.node.daemon.applets.command import AppletParser, Invocation, command, p
 from ssi.node.daemon.applets.migrate import write_obstacles
 from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.saved import Source
-from ssi.node.migration.checkpoint.saves import Taken
+from ssi.node.migration.checkpoint.saves import Save, Taken
 from ssi.node.userland.local import LocalRequest, Output
 
 PIECE = 2**20
@@ -27,8 +27,9 @@ _RESULT = struct.Struct("<I")
 
 
 def _add_checkpoint_arguments(parser: AppletParser) -> None:
-    parser.usage = "checkpoint [-k] PID FILE\n       checkpoint --check PID"
+    parser.usage = "checkpoint [-k] [-t] PID FILE\n       checkpoint --check [-t] PID"
     parser.add_argument("-k", "--kill", action="store_true", help="kill the process once saved")
+    parser.add_argument("-t", "--tree", action="store_true", help="save its descendants too")
     parser.add_argument("--check", action="store_true", help="only list the obstacles to saving")
     parser.add_argument("pid", metavar="PID", help="a process of any node")
     parser.add_argument("file", metavar="FILE", nargs="?", help="on the node of this command")
@@ -44,12 +45,12 @@ async def _checkpoint(call: Invocation) -> int:
     options, request, output = call.options, call.request, call.output
     pid, caller = parse_pid(options.pid), _caller(request)
     if options.check:
-        found = await call.space.saves.ask(pid, caller)
+        found = await call.space.saves.ask(pid, caller, is_tree=options.tree)
         return await write_obstacles(output, pid, found, "be saved")
     if not options.file:
         raise UsageError("into which file?", hint="checkpoint --help")
     await _order(request, output, f"open {options.file}")
-    async with call.space.saves.take(pid, caller, hold=options.kill) as taken:
+    async with call.space.saves.take(Save(pid, caller, options.kill, options.tree)) as taken:
         await _write(taken, output)
         await _order(request, output, "keep")
         await taken.end(kill=options.kill)

@@ -9,35 +9,48 @@ import fcntl
 import os
 import stat
 import termios
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
+from ssi.node.migration.checkpoint import nameless
 from ssi.node.migration.files.locks import list_locks
-from ssi.node.process.descriptors import find_sharers, list_open
 from ssi.node.process.device import PATH, duplicated
+from ssi.node.process.insiders import Insiders
 from ssi.node.process.jobcontrol import list_children
 
 
-def find_losses(pid: int) -> Iterator[str]:
-    """Yield the state that a saved process would lose or find changed."""
-    for child in list_children(pid):
+def find_losses(inside: Insiders, fifos: Collection[str]) -> Iterator[str]:
+    """Yield the state that saved processes would lose or find changed; `fifos` are saved too."""
+    yield from _find_own(inside.first, inside, fifos)
+    for pid in inside.pids[1:]:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            yield from (f"its descendant {pid}: {one}" for one in _find_own(pid, inside, fifos))
+
+
+def _find_own(pid: int, inside: Insiders, fifos: Collection[str]) -> Iterator[str]:
+    for child in () if inside.is_tree else list_children(pid):
         yield f"the process has a child, process {child}, which would not be saved"
-    for fd, target in list_open(pid):
+    for fd, target in inside.opened[pid]:
         with contextlib.suppress(FileNotFoundError):  # the descriptor has just been closed
-            if what := _describe(pid, fd, target):
+            if target not in fifos and (what := _describe(pid, fd, target, inside)):
                 yield f"descriptor {fd} is {what}"
     with contextlib.suppress(FileNotFoundError):
-        yield from _find_deleted(pid)
+        yield from _find_deleted(pid, inside)
     for lock in list_locks(pid):
         yield f"the process holds a lock of {lock.path}"
 
 
-def _describe(pid: int, fd: int, target: str) -> str:
+def _describe(pid: int, fd: int, target: str, inside: Insiders) -> str:
     status = Path(f"/proc/{pid}/fd/{fd}").stat()
     if target == PATH:
         return "" if is_terminal(pid, fd) else "of another node's file or pipe, as of `onnode`"
     if stat.S_ISFIFO(status.st_mode) and not target.startswith("/"):
-        return "a pipe that others have open as well" if find_sharers(pid, [fd])[fd] else ""
+        sharers = inside.find_sharers(pid, [fd])[fd]
+        if sharers and inside.is_tree:
+            return f"a pipe that process {sharers[0][0]} has open as well"
+        return "a pipe that others have open as well" if sharers else ""
+    if inside.is_tree and not status.st_nlink and nameless.can_save(pid, status):
+        return ""
     return _describe_file(target, status)
 
 
@@ -52,13 +65,15 @@ def _describe_file(target: str, status: os.stat_result) -> str:
     return f"of {target}" if target.startswith("/proc/") else ""
 
 
-def _find_deleted(pid: int) -> Iterator[str]:
+def _find_deleted(pid: int, inside: Insiders) -> Iterator[str]:
     for name in os.listdir(f"/proc/{pid}/map_files"):
         with contextlib.suppress(FileNotFoundError):
             path = f"/proc/{pid}/map_files/{name}"
             target = os.readlink(path)
             in_memory = target.startswith(("/memfd:", "/dev/zero", "/SYSV"))
-            if not in_memory and not Path(path).stat().st_nlink:
+            if in_memory or (status := Path(path).stat()).st_nlink:
+                continue
+            if not (inside.is_tree and nameless.can_save(pid, status)):
                 yield f"the process has mapped a deleted file: {target}"
 
 

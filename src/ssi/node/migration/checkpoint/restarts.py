@@ -20,7 +20,7 @@ import platform
 import resource
 import secrets
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from pathlib import Path
 
 from ssi.common.errors import NodeLost
@@ -32,12 +32,13 @@ from ssi.node.base.smallfiles import read_record
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
+from ssi.node.migration.checkpoint import nameless
 from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.losses import is_terminal
 from ssi.node.migration.checkpoint.saved import SavedProcess, Source
 from ssi.node.migration.checkpoint.saves import has_rights
 from ssi.node.migration.criu import criu, rewrite
-from ssi.node.migration.criu.barrier import Barrier, PluginAnswer, Question, Verdict, make_criu
+from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict, make_criu
 from ssi.node.migration.criu.cpu import read_cpu
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.images import edit
@@ -47,11 +48,13 @@ from ssi.node.migration.files import belongings
 from ssi.node.migration.files.belongings import Belongings
 from ssi.node.migration.memory import capacity
 from ssi.node.migration.move.arrival import ArrivalStage
+from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.stages import Progress
+from ssi.node.migration.tree.commons import Copies
 from ssi.node.process.device import duplicated
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
-from ssi.node.process.jobcontrol import parent_of
+from ssi.node.process.jobcontrol import is_in_use, parent_of
 from ssi.node.process.lifecycle import body as life
 from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.table import Cell
@@ -72,14 +75,15 @@ Start = Callable[[int, str], Awaitable[int]]
 
 @dataclasses.dataclass(slots=True, eq=False)
 class _Restart(Progress):
-    """One process that is to go on here."""
+    """A process or a family that is to go on here."""
 
     saved: SavedProcess
     caller: Caller
     """The `restart` command, which is to be the parent of the process."""
     directory: Path
-    body: Cell[Body] | None = None
-    """Set for a process whose PID belongs to another node."""
+    copies: Copies | None = None
+    bodies: list[Cell[Body]] = dataclasses.field(default_factory=list)
+    """The processes whose PIDs belong to other nodes."""
     stage: enum.IntEnum = dataclasses.field(default=ArrivalStage.COMES, kw_only=True)
 
     @property
@@ -88,13 +92,16 @@ class _Restart(Progress):
 
     async def on_question(self, question: Question, number: int, asker: int) -> PluginAnswer:
         """Answer homecoming, and CRIU's plugin."""
+        if self.copies and self.copies.knows(question, number):
+            return await self.copies.answer(question, number, asker)
         terminals = dict(self.saved.terminals)
         if question == Question.FILE and number in terminals:
             return PluginAnswer(
                 Verdict.CONTINUE, await asyncio.to_thread(self._open, terminals[number])
             )
         if question == Question.HOME and asker == self.pid and parent_of(asker) == self.caller.pid:
-            return make_criu(criu.restore(self.directory.name, self.pid), self.directory)
+            program = criu.restore(self.directory.name, self.pid, is_tree=self.saved.is_tree)
+            return make_criu(program, self.directory)
         if question == Question.CRIU:
             return PluginAnswer(Verdict.CONTINUE)
         if question == Question.READY:
@@ -119,12 +126,13 @@ class FindOccupant(Inquiry, kind="holder"):
 
 class Restarts:
     def __init__(
-        self, foreign: Foreign, rpc: Rpc, locator: Locator, barrier: Barrier, ics: Ics
+        self, foreign: Foreign, rpc: Rpc, locator: Locator, equipment: Equipment, ics: Ics
     ) -> None:
         self._foreign = foreign
         self._rpc = rpc
         self._locator = locator
-        self._barrier = barrier
+        self._barrier = equipment.barrier
+        self._commons = equipment.commons
         ics.serve(FindOccupant.answered_by(foreign.pass_on(self._answer_occupant)))
 
     async def restart(self, source: Source, caller: Caller, start: Start) -> None:
@@ -133,7 +141,7 @@ class Restarts:
         check_rights(saved, caller)
         check_machine(saved)
         for pid in dict.fromkeys((saved.pid, *saved.threads)):
-            if pid == saved.pid or Path(f"/proc/{pid}").exists():
+            if pid in saved.members or Path(f"/proc/{pid}").exists():
                 await self._check_pid(pid)
         await criu.learn_kernel()
         capacity.check(saved.pages)
@@ -141,8 +149,13 @@ class Restarts:
             async with capacity.directory(secrets.token_hex(16)) as directory:
                 restart = _Restart(saved, caller, directory)
                 await files.receive_images(source, saved, directory)
-                await asyncio.to_thread(_fit, restart)
-                await self._restore(restart, start)
+                restart.copies = Copies(directory) if saved.is_tree else None
+                opened = contextlib.ExitStack()
+                try:
+                    await asyncio.to_thread(_fit, restart, opened)
+                    await self._restore(restart, start)
+                finally:
+                    await asyncio.to_thread(opened.close)
         except ProcessLookupError as error:
             raise CannotMove("the process ended during its restore") from error
 
@@ -167,6 +180,15 @@ class Restarts:
             await self._check_pid(pid)
             yield
 
+    async def _wait_freed(self, pids: Iterable[int]) -> None:
+        """Raise CannotMove unless CRIU can soon fork processes with these PIDs."""
+        for pid in pids:
+            async for _ in self._while_taken(pid):
+                if not is_in_use(pid):
+                    break
+            else:
+                raise CannotMove(f"PID {pid} is in use on this node", number=errno.EEXIST)
+
     async def _answer_occupant(self, request: FindOccupant) -> Reply:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             if read_zombie(request.pid) is None:
@@ -177,29 +199,45 @@ class Restarts:
 
     async def _restore(self, restart: _Restart, start: Start) -> None:
         # Make the process known to the rest of ssid, and answer the plugin.
-        if origin_of(restart.pid) != self._locator.node:
-            bodies = self._locator.bodies
-            new = bodies.make(secrets.token_hex(8), 0, life.BodyPhase.ARRIVING)
-            restart.body = bodies.add(life.on_start(new, restart.pid))
-        self._locator.begin_arrival(restart, [restart.pid])
+        pids, bodies = list(restart.saved.members), self._locator.bodies
+        await self._wait_freed(pids[1:])
+        for pid in pids:
+            if origin_of(pid) != self._locator.node:
+                new = bodies.make(secrets.token_hex(8), 0, life.BodyPhase.ARRIVING)
+                restart.bodies.append(bodies.add(life.on_start(new, pid)))
+        self._locator.begin_arrival(restart, pids)
         self._barrier.moves[restart.directory.name] = restart.on_question
         try:
-            await self._locator.notify_move(restart.pid)
-            # The threads may have PIDs of any node.
-            with any_pid(self._locator.node, rewrite.find_highest(restart.directory)):
-                await self._start(restart, start)
-                await self._check_held(restart)
-            await self._begin(restart)
+            await self._hold(restart, start)
+            for body in restart.bodies:
+                await self._begin(body)
         except BaseException:
             restart.reach(ArrivalStage.ENDS)
-            if restart.body:
-                self._locator.bodies.apply(restart.body, life.on_drop)
+            for body in restart.bodies:
+                if body.now.is_new:  # the others report their ends to their ghosts
+                    bodies.apply(body, life.on_drop)
             raise
         else:
             restart.reach(ArrivalStage.CONTINUES)
         finally:
             del self._barrier.moves[restart.directory.name]
             self._locator.end_transit(restart)
+
+    async def _hold(self, restart: _Restart, start: Start) -> None:
+        """Restore and check all processes; raises CannotMove."""
+        for pid in restart.saved.members:
+            await self._locator.notify_move(pid)
+        try:
+            # The threads may have PIDs of any node.
+            with any_pid(self._locator.node, rewrite.find_highest(restart.directory)):
+                await self._start(restart, start)
+        finally:
+            if restart.copies:
+                await restart.copies.close()
+        for pid in restart.saved.members:
+            await self._check_held(restart, pid)
+        if restart.copies:
+            await self._commons.claim(restart.pid, restart.directory)
 
     async def _start(self, restart: _Restart, start: Start) -> None:
         """Create and restore the process; raises CannotMove unless the process ends up held."""
@@ -224,31 +262,29 @@ class Restarts:
                 child.kill()
                 raise CannotMove(criu.read_errors(restart.directory))
 
-    async def _check_held(self, restart: _Restart) -> None:
+    async def _check_held(self, restart: _Restart, pid: int) -> None:
         """Raise CannotMove unless the held process has only permitted rights and files."""
-        check_process(restart.pid, restart.caller)
+        check_process(pid, restart.caller)
         if restart.caller.uids[1]:
-            lower_limits(restart.pid, restart.caller.pid)
-        now = await asyncio.to_thread(Belongings.read, restart.pid)
-        found = rewrite.list_files(restart.directory)
+            lower_limits(pid, restart.caller.pid)
+        now = await asyncio.to_thread(Belongings.read, pid)
+        found = rewrite.list_files(restart.directory, pid)
         others = {fd for fd, (_, kind) in found.items() if kind == FileType.EXTERNAL}
-        restart.saved.belongings.check_restored(now, others)
+        restart.saved.members[pid].check_restored(now, others)
 
-    async def _begin(self, restart: _Restart) -> None:
+    async def _begin(self, body: Cell[Body]) -> None:
         """Reserve a foreign PID on its home before the process runs."""
-        body = restart.body
-        if body is None:
-            return
-        home = origin_of(restart.pid)
-        request = HoldGhost(body.now.id, restart.pid, read_caller(restart.pid).uids[0])
+        pid = body.now.pid
+        home = origin_of(pid)
+        request = HoldGhost(body.now.id, pid, read_caller(pid).uids[0])
         # A home that is down asks after its return.
         with contextlib.suppress(NodeLost):
-            async for _ in self._while_taken(restart.pid):
+            async for _ in self._while_taken(pid):
                 if await self._rpc.ask(home, request):
                     self._locator.bodies.apply(body, life.on_home, home)
                     break
             else:
-                raise CannotMove(f"PID {restart.pid} is taken on node{home}", number=errno.EEXIST)
+                raise CannotMove(f"PID {pid} is taken on node{home}", number=errno.EEXIST)
         self._locator.bodies.begin(body)
         self._locator.bodies.apply(body, life.on_orphan)
 
@@ -305,14 +341,16 @@ def check_machine(saved: SavedProcess) -> None:
         logger.info("a process of kernel %s, and this is %s", saved.kernel, platform.release())
 
 
-def _fit(restart: _Restart) -> None:
+def _fit(restart: _Restart, opened: contextlib.ExitStack) -> None:
     """Adapt the images to the caller of `restart`; raises CannotMove."""
-    sizes = belongings.find_sizes(restart.saved.belongings)
+    sizes = belongings.find_sizes(*restart.saved.members.values())
+    nameless.make(restart.saved.nameless, restart.directory, opened)
     for entry in edit(restart.directory, "files.img"):
         for file in entry.inner(REGULAR):
             # CRIU accepts only the recorded size, and the file may have grown since.
             if file.has(SIZE) and (size := sizes.get(os.fsdecode(file.text(NAME)))) is not None:
                 file.set(SIZE, size)
-    for process in edit(restart.directory, "pstree.img"):
-        rewrite.join(process, os.getpgid(restart.caller.pid), os.getsid(restart.caller.pid))
+    if not (restart.copies and restart.copies.has_terminal(restart.pid)):
+        parent = restart.caller.pid
+        rewrite.join(restart.directory, os.getpgid(parent), os.getsid(parent))
     rewrite.set_clocks(restart.directory, restart.saved.clocks)

@@ -24,11 +24,14 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid, Uid
+from ssi.node.migration.checkpoint.nameless import NamelessFile
 from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.files.belongings import Belongings
 from ssi.node.userland.root import SYSROOT
 
 MAGIC = b"SSI checkpoint 1\n"
+MAGIC_OF_TREE = b"SSI checkpoint 2\n"
+"""An earlier release must refuse a family: it would check only the first process."""
 KEY = SYSROOT / "var/lib/ssi/checkpoint.key"
 KEY_BYTES = 32
 MAX_HEADER = 4 * 2**20
@@ -53,6 +56,11 @@ class SavedImage(Record):
             raise ProtocolError(f"an image called {self.name!r:.60}")
 
 
+class SavedDescendant(Record):
+    pid: Pid
+    belongings: Belongings
+
+
 class SavedProcess(Record):
     """A file's description of its process."""
 
@@ -75,6 +83,14 @@ class SavedProcess(Record):
     """File entries of the images that were terminals, and the descriptor that each is."""
     belongings: Belongings
     images: Sequence[SavedImage] = ()
+    is_tree: bool = False
+    descendants: Sequence[SavedDescendant] = ()
+    nameless: Sequence[NamelessFile] = ()
+
+    @property
+    def members(self) -> dict[int, Belongings]:
+        """The files of each saved process, which comes after its parent."""
+        return {self.pid: self.belongings} | {one.pid: one.belongings for one in self.descendants}
 
 
 def read_key(path: Path = KEY) -> bytes:
@@ -119,7 +135,7 @@ def digest_images(directory: Path) -> list[SavedImage]:
 
 def render_head(saved: SavedProcess, key: bytes) -> bytes:
     """Return the signed header of the file; raises BadFile if the header would be too long."""
-    lines = MAGIC + wire.encode(saved)
+    lines = (MAGIC_OF_TREE if saved.is_tree else MAGIC) + wire.encode(saved)
     if len(lines) > MAX_HEADER:
         raise BadFile("the process has more files and mappings than can be written down")
     return lines + _sign(key, lines) + b"\n"
@@ -156,13 +172,13 @@ class Source:
 
 async def receive_head(source: Source, key: bytes) -> SavedProcess:
     """Return the header of a file that this cluster has signed; raises BadFile."""
-    if await source.take_line(len(MAGIC)) != MAGIC:
+    if (magic := await source.take_line(len(MAGIC))) not in {MAGIC, MAGIC_OF_TREE}:
         raise BadFile(
             "the file is no process that was saved by `checkpoint`, or is of another version"
         )
     line = await source.take_line(MAX_HEADER)
     signed = await source.take_line(_SIGNED + 1)
-    if not hmac.compare_digest(signed, _sign(key, MAGIC + line) + b"\n"):
+    if not hmac.compare_digest(signed, _sign(key, magic + line) + b"\n"):
         raise BadFile(
             "the file was not written by this cluster, or is not whole, or has been changed"
         )

@@ -12,11 +12,10 @@ import contextlib
 import dataclasses
 import errno
 import functools
-import os
 import platform
 import secrets
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from pathlib import Path
 
 from ssi.common import wire
@@ -28,8 +27,9 @@ from ssi.node.base.smallfiles import read_bytes, write_bytes
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Request, Stream
 from ssi.node.cluster.ics.server import Call
+from ssi.node.migration.checkpoint import nameless
 from ssi.node.migration.checkpoint.losses import find_losses, is_terminal
-from ssi.node.migration.checkpoint.saved import SavedProcess
+from ssi.node.migration.checkpoint.saved import SavedDescendant, SavedProcess
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import PluginAnswer, Verdict
 from ssi.node.migration.criu.cpu import read_cpu
@@ -39,16 +39,17 @@ from ssi.node.migration.files.belongings import Belongings
 from ssi.node.migration.memory import capacity, transfer
 from ssi.node.migration.memory.pagers import count_pages
 from ssi.node.migration.move.dumps import STAYS, Dump, Dumps
+from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.obstacles.obstacles import (
     LOOK_AGAIN_S,
     LOOKS,
     ListObstacles,
-    Obstacles,
     ask_about,
 )
 from ssi.node.process import positions
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import Locate, Reply
+from ssi.node.process.insiders import Insiders
 from ssi.node.process.location import Locator
 
 ANSWER_S = 600.0
@@ -91,6 +92,7 @@ class Save(Request[None], kind="save"):
     pid: Pid
     caller: Caller
     hold: bool
+    is_tree: bool = False
 
 
 class Size(Record):
@@ -121,42 +123,54 @@ class Saves:
     """The saves of this node, and the obstacles to saving a process."""
 
     def __init__(
-        self, foreign: Foreign, locator: Locator, dumps: Dumps, obstacles: Obstacles, ics: Ics
+        self, foreign: Foreign, locator: Locator, dumps: Dumps, equipment: Equipment, ics: Ics
     ) -> None:
         self._foreign = foreign
         self._locator = locator
         self._dumps = dumps
-        self._obstacles = obstacles
+        self._obstacles = equipment.obstacles
+        self._commons = equipment.commons
         self._ics = ics
         ics.serve(
             Save.answered_by(self._answer_save),
             ListSaveObstacles.answered_by(foreign.pass_on(self._answer_obstacles)),
         )
 
-    async def ask(self, pid: int, caller: Caller) -> Sequence[str]:
+    async def ask(self, pid: int, caller: Caller, *, is_tree: bool) -> Sequence[str]:
         """Return the obstacles of a process on any node; raises CannotMove if the inquiry fails."""
-        return (await ask_about(self._foreign, ListSaveObstacles(pid, caller))).obstacles
+        return (await ask_about(self._foreign, ListSaveObstacles(pid, caller, is_tree))).obstacles
 
     async def _answer_obstacles(self, request: ListSaveObstacles) -> Reply:
-        check_owner(request.pid, request.caller)
-        return Reply(obstacles=await self._find(request.pid))
+        inside = Insiders(request.pid, is_tree=request.is_tree)
+        return Reply(obstacles=await self._find(inside, request.caller))
 
-    async def _find(self, pid: int, tracer: int = 0) -> list[str]:
-        """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove."""
-        found = await self._obstacles.find(pid, to_leave=False, tracer=tracer)
-        if tracer and not found:
-            await asyncio.to_thread(positions.refresh_all, pid)
-        return found or await asyncio.to_thread(lambda: list(find_losses(pid)))
+    async def _find(self, inside: Insiders, caller: Caller, tracer: int = 0) -> list[str]:
+        """Return the obstacles of local processes; raises ProcessLookupError, or CannotMove."""
+        check_owner(inside.first, caller)
+        for pid in inside.pids[1:]:
+            try:
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                    check_owner(pid, caller)
+            except CannotMove as error:
+                raise CannotMove(f"its descendant {pid}: {error}", number=error.number) from None
+
+        def list_losses() -> list[str]:
+            for pid in inside.pids if tracer else ():
+                positions.refresh_all(pid)
+            return list(find_losses(inside, self._commons.list_fifos(inside)))
+
+        found = await self._obstacles.find_among(inside, to_leave=False, tracer=tracer)
+        return found or await asyncio.to_thread(list_losses)
 
     # -- on the caller's node --------------------------------------------------------------------
 
     @contextlib.asynccontextmanager
-    async def take(self, pid: int, caller: Caller, *, hold: bool) -> AsyncIterator[Taken]:
+    async def take(self, request: Save) -> AsyncIterator[Taken]:
         """Fetch the images of a process, with `hold` held until the end; raises SsiError."""
         async with contextlib.AsyncExitStack() as stack:
             for look in range(1, LOOKS + 1):
                 try:
-                    taken = await stack.enter_async_context(self._take(pid, caller, hold=hold))
+                    taken = await stack.enter_async_context(self._take(request))
                 except Busy:
                     if look == LOOKS:
                         raise
@@ -166,11 +180,11 @@ class Saves:
                     return
 
     @contextlib.asynccontextmanager
-    async def _take(self, pid: int, caller: Caller, *, hold: bool) -> AsyncIterator[Taken]:
-        found = await ask_about(self._foreign, Locate(pid))
+    async def _take(self, request: Save) -> AsyncIterator[Taken]:
+        found = await ask_about(self._foreign, Locate(request.pid))
         node = found.node
         async with (
-            self._ics.call(node, Save(found.result, caller, hold)) as stream,
+            self._ics.call(node, dataclasses.replace(request, pid=found.result)) as stream,
             capacity.directory(secrets.token_hex(8)) as directory,
         ):
             try:
@@ -210,14 +224,15 @@ class Saves:
     async def _save(self, request: Save, call: Call) -> None:
         pid, caller = request.pid, request.caller
         check_owner(pid, caller)
-        await self._dumps.make_ready(pid)
-        if found := await self._find(pid):
+        inside = Insiders(pid, is_tree=request.is_tree)
+        await self._dumps.make_all_ready(inside.pids)
+        if found := await self._find(inside.look_again(), caller):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
-        await call.send(Size(count_pages(pid)))
+        await call.send(Size(sum(map(count_pages, inside.pids))))
         place = await call.receive(landing.Address)
         if place is None:
             raise ProtocolError("a save without a port for the images")
-        dump = self._dumps.load(pid)
+        dump = self._dumps.load(pid, is_tree=request.is_tree)
         dump.prepare = functools.partial(self._inspect_frozen, dump, caller)
         try:
             with await landing.connect(self._locator.node, call.node, place) as connection:
@@ -240,21 +255,26 @@ class Saves:
 
     async def _inspect_frozen(self, dump: Dump, caller: Caller) -> None:
         """Repeat the checks, as the process has run since; raises CannotMove."""
-        check_owner(dump.pid, caller)
-        if found := await self._find(dump.pid, dump.criu.pid):
+        inside = Insiders(dump.pid, is_tree=dump.is_tree)
+        if found := await self._find(inside, caller, dump.criu.pid):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
 
     def _describe(self, dump: Dump) -> SavedProcess:
         """Return the description of a held process, and rewrite its images for a restart."""
-        about = read_caller(dump.pid)
-        belongings = Belongings.read(dump.pid)
-        found = rewrite.list_files(dump.directory)
-        led = [fd for fd in found if is_terminal(dump.pid, fd)]
-        clocks = rewrite.free_process(dump.pid, dump.directory)
-        unlinked.find_names(dump.pid, dump.directory)
-        entries = rewrite.free_terminals(dump.directory, led)
+        about, directory = read_caller(dump.pid), dump.directory
+        inside = Insiders(dump.pid, is_tree=dump.is_tree)
+        pids = inside.pids
+        belongings, *others = map(Belongings.read, pids)
+        ends = self._commons.save(inside, directory).ends if dump.is_tree else ()
+        own = {end.entry for end in ends}
+        led = {pid: _list_terminals(pid, directory, own) for pid in pids}
+        deleted = nameless.save(pids, directory) if dump.is_tree else ()
+        clocks = rewrite.free_processes(pids, directory)
+        unlinked.find_names(pids, directory)
+        rewrite.make_external(directory, own)
+        entries = rewrite.free_terminals(directory, led)
         argv = read_bytes(f"/proc/{dump.pid}/cmdline").split(b"\0")[:-1]
-        threads = sorted(map(int, os.listdir(f"/proc/{dump.pid}/task")))
+        threads = sorted(rewrite.list_threads(directory))
         return SavedProcess(
             dump.pid,
             threads,
@@ -266,8 +286,17 @@ class Saves:
             int(time.time()),
             platform.release(),
             read_cpu(),
-            count_pages(dump.pid),
+            sum(map(count_pages, pids)),
             clocks,
             entries,
             belongings,
+            is_tree=dump.is_tree,
+            descendants=list(map(SavedDescendant, pids[1:], others)),
+            nameless=deleted,
         )
+
+
+def _list_terminals(pid: int, directory: Path, own: Collection[int]) -> list[int]:
+    """Return the descriptors that get the terminal of `restart`; the entries `own` are saved."""
+    found = rewrite.list_files(directory, pid).items()
+    return [fd for fd, (entry, _) in found if entry not in own and is_terminal(pid, fd)]

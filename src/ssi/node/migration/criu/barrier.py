@@ -51,6 +51,8 @@ class Question(enum.IntEnum):
     BACK = 10
     KEPT = 11
     FROZEN = 12
+    TERMINAL = 13
+    SOCKET_FILE = 14
 
 
 class Verdict(enum.IntEnum):

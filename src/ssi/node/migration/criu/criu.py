@@ -38,6 +38,7 @@ VARIABLE = "SSI_MOVE"
 PLACE = "SSI_PLACE"
 LINE = "SSI_LINE"
 PAGES = "SSI_PAGES"
+TREE = "SSI_TREE"
 FOLLOWING = "following"
 """Beside the images: pages of which CRIU knows nothing, addresses and numbers of pages in pairs
 (native/criu/preload.c)."""
@@ -81,6 +82,7 @@ BY_INODE = ".ssi-inode:"
 (native/criu/unlinked.c)."""
 _BY_INODE = re.compile(rf"{re.escape(BY_INODE)}\d+")
 _NOT_THERE = re.compile(rf"{_BY_INODE.pattern}(.*) on restore: (?:No such file|Stale file handle)")
+_NOT_BOUND = re.compile(r"Can't bind id .* addr (.*): (?:No such file|Stale file handle)")
 _PORT_TAKEN = re.compile(r"Can't bind inet socket \(id (\d+)\): Address already in use")
 
 IMAGES = 3
@@ -97,7 +99,7 @@ class Changed(CannotMove):
     """The process or its surroundings have changed during the move: another try may succeed."""
 
 
-def environment(move: str) -> dict[str, str]:
+def environment(move: str, *, is_tree: bool = False) -> dict[str, str]:
     # 130: without hardware breakpoints, which UML has not.
     return {
         VARIABLE: move,
@@ -105,6 +107,7 @@ def environment(move: str) -> dict[str, str]:
         "CRIU_FAULT": "130",
         "PATH": OWN_PATH,
         "LD_LIBRARY_PATH": WITHOUT,
+        **({TREE: "1"} if is_tree else {}),
     }
 
 
@@ -141,7 +144,7 @@ async def learn_kernel() -> None:
     replace_file(KNOWN, known)
 
 
-def dump(move: str, pid: int, directory: Path, mode: TransferMode) -> int:
+def dump(move: str, pid: int, directory: Path, mode: TransferMode, *, is_tree: bool) -> int:
     """Start a dump of `pid` into `directory`; return CRIU's PID, which is to be reaped.
 
     When CRIU is loaded, the plugin requests the connection for the memory. The plugin also reports
@@ -153,7 +156,7 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode) -> int:
         os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC),
     ]
     line = str(fds[-1])
-    variables = {**environment(move), LINE: line}
+    variables = {**environment(move, is_tree=is_tree), LINE: line}
     if mode != TransferMode.BY_CRIU:
         fds.append(os.open(directory / FOLLOWING, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
         variables[PAGES] = f"{line},{fds[-1]},{pid},{int(mode == TransferMode.LATER)}"
@@ -190,7 +193,7 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode) -> int:
     return started
 
 
-def restore(move: str, pid: int, *, lazy: bool = False) -> Program:
+def restore(move: str, pid: int, *, lazy: bool = False, is_tree: bool = False) -> Program:
     """Return the program that becomes process `pid`, given the images' directory.
 
     With `lazy` a pager fetches the memory later; otherwise the memory is in the images.
@@ -207,7 +210,9 @@ def restore(move: str, pid: int, *, lazy: bool = False) -> Program:
         *COMMON,
     ]
     # CRIU ends by giving each thread the nice value of its image.
-    return Program(argv, {**environment(move), PLACE: str(pid)}, pid=pid, nice=URGENT)
+    return Program(
+        argv, {**environment(move, is_tree=is_tree), PLACE: str(pid)}, pid=pid, nice=URGENT
+    )
 
 
 @contextlib.contextmanager
@@ -238,6 +243,8 @@ def read_errors(directory: Path) -> str:
     errors = re.findall(r"Error \([^)]*\): (.*)", text)
     if lost := _NOT_THERE.search(text):
         return f"its file {lost[1]} was renamed or removed during the move"
+    if lost := _NOT_BOUND.search(text):
+        return f"its Unix socket {lost[1]} is another file by now, or removed"
     if taken := _PORT_TAKEN.search(text):
         return f"its port {find_port(directory, int(taken[1]))} is in use there"
     if re.search(r"Can't restore .* queue data", text):

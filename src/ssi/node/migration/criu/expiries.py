@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ssi.node.migration.criu.images import CriuImage, Fields, edit
 
-_EXPIRY = struct.Struct("=ii128s")
+_EXPIRY = struct.Struct("=iiq128s")
 _SENDER = struct.Struct("=i4xi4xi")
 """The signal, the code and the timer's ID in a siginfo."""
 _SI_TIMER = -2
@@ -42,14 +42,14 @@ def _queue(core: Fields, part: int, info: bytes) -> None:
             owner.set(_PENDING[part], pending)
 
 
-def add_expiries(pid: int, directory: Path) -> None:
+def add_expiries(directory: Path) -> None:
     """Add to the images each signal that no timer in the images would send."""
     path = directory / "expiries"
     if not path.exists():
         return
-    (first,) = CriuImage(directory / f"core-{pid}.img").entries
-    timers = Fields(Fields(first.text(_TASK)).text(_TIMERS))
-    for thread, is_shared, info in _EXPIRY.iter_unpack(path.read_bytes()):
+    for pid, thread, is_shared, info in _EXPIRY.iter_unpack(path.read_bytes()):
+        (first,) = CriuImage(directory / f"core-{pid}.img").entries
+        timers = Fields(Fields(first.text(_TASK)).text(_TIMERS))
         if not _is_armed(timers, info):
             for core in edit(directory, f"core-{thread}.img"):
                 _queue(core, _TASK if is_shared else _THREAD, info)

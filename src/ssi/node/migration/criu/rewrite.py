@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The images of one process, made fit for another node.
+"""The images of a process or a family, made fit for another node.
 
 The numbers are of CRIU's images/*.proto.
 """
@@ -13,7 +13,7 @@ import os
 import resource
 import signal
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from ssi.node.base.processes import find_flagged
@@ -41,6 +41,7 @@ NAME, SIZE = 6, 8
 _INET, _PORT = 4, 7
 FD_ID, _FD_TYPE, FD = 1, 3, 4
 
+_TABLE = 2
 _PID, _GROUP, _SESSION = 1, 3, 4
 
 _CLD_EXITED = 1
@@ -88,11 +89,17 @@ SET_AT = "clocks"
 """A file beside the images: the time at which their clocks were right (native/criu/preload.c)."""
 
 
-def list_files(directory: Path) -> dict[int, tuple[int, int]]:
-    """Return the file entry of each descriptor, and the entry's type."""
+def _name_table(directory: Path, pid: int) -> str:
+    """Return the name of the image that has the descriptors of a process."""
+    (ids,) = CriuImage(directory / f"ids-{pid}.img").entries
+    return f"fdinfo-{ids.number(_TABLE)}.img"
+
+
+def list_files(directory: Path, pid: int) -> dict[int, tuple[int, int]]:
+    """Return the file entry of each descriptor of a process, and the entry's type."""
     return {
         entry.number(FD): (entry.number(FD_ID), entry.number(_FD_TYPE))
-        for entry in read(directory, "fdinfo-*.img")
+        for entry in CriuImage(directory / _name_table(directory, pid)).entries
     }
 
 
@@ -103,10 +110,10 @@ def find_port(directory: Path, number: int) -> int:
     return Fields(entry.text(_INET)).number(_PORT)
 
 
-def list_pending(directory: Path) -> list[int]:
+def list_pending(directory: Path, pid: int | str = "*") -> list[int]:
     """Return the signals pending for the process or its first thread, which move along."""
     found = []
-    for core in read(directory, "core-*.img"):
+    for core in read(directory, f"core-{pid}.img"):
         if core.has(_TASK):
             for part, field in ((_TASK, _TASK_PENDING), (_THREAD, _THREAD_PENDING)):
                 queue = Fields(Fields(core.text(part)).text(field))
@@ -123,7 +130,7 @@ def lifting_signal_limit(pid: int, directory: Path) -> Iterator[None]:
     node, and CRIU fails in its last phase without room.
     """
     limits = []
-    if max(list_pending(directory), default=0) >= _FIRST_REAL_TIME:
+    if max(list_pending(directory, pid), default=0) >= _FIRST_REAL_TIME:
         for core in edit(directory, f"core-{pid}.img"):
             tables = (table for task in core.inner(_TASK) for table in task.inner(_LIMITS))
             for which, limit in enumerate(one for table in tables for one in table.inner(1)):
@@ -159,8 +166,9 @@ def list_threads(directory: Path) -> list[int]:
 
 
 def find_highest(directory: Path) -> int:
-    """Return the highest PID of the threads in the images."""
-    return max(list_threads(directory))
+    """Return the highest PID of the threads and process groups in the images."""
+    groups = (entry.number(_GROUP) for entry in read(directory, "pstree.img"))
+    return max([*list_threads(directory), *groups])
 
 
 def make_external(directory: Path, entries: Collection[int]) -> None:
@@ -201,38 +209,39 @@ def _is_anothers(entry: Fields) -> bool:
     return bool(details.number(_UNIX_FLAGS) & _IS_ANOTHERS)
 
 
-def free_terminals(directory: Path, fds: Collection[int]) -> list[tuple[int, int]]:
-    """Have the plugin open these descriptors, which lead elsewhere when the process is restarted.
+def free_terminals(directory: Path, fds: Mapping[int, Collection[int]]) -> list[tuple[int, int]]:
+    """Have the plugin open each process's `fds`, which lead elsewhere after a restart.
 
     Returns file entries, each with its descriptor. Each standard descriptor gets its own entry: the
     three may lead to different places next time.
     """
-    found = list_files(directory)
-    make_external(directory, {found[fd][0] for fd in fds})
+    found = {pid: list_files(directory, pid) for pid in fds}
+    wanted = sorted({(fd, found[pid][fd][0]) for pid in fds for fd in fds[pid]})
+    make_external(directory, {entry for _, entry in wanted})
     files = CriuImage(directory / "files.img")
     by_id = {entry.number(FILE_ID): entry for entry in files.entries}
     taken: dict[int, int] = {}
-    chosen: dict[int, int] = {}
-    for fd in sorted(fds):
-        entry = found[fd][0]
+    chosen: dict[tuple[int, int], int] = {}
+    for fd, entry in wanted:
         if entry in taken and fd < _STANDARD:
-            fresh = max(by_id) + 1
+            fresh = chosen[fd, entry] = max(by_id) + 1
             by_id[fresh] = copy_entry(by_id[entry], fresh)
             files.entries.append(by_id[fresh])
-            entry = chosen[fd] = fresh
+            taken[fresh] = fd
         taken.setdefault(entry, fd)
     files.save()
     for one in edit(directory, "fdinfo-*.img"):
-        one.set(FD_ID, chosen.get(one.number(FD), one.number(FD_ID)))
+        one.set(FD_ID, chosen.get((one.number(FD), one.number(FD_ID)), one.number(FD_ID)))
     return list(taken.items())
 
 
-def free_process(pid: int, directory: Path) -> ClockReadings:
-    """Make the images of a process that is held here fit for another node; return its clocks."""
+def free_processes(pids: Sequence[int], directory: Path) -> ClockReadings:
+    """Make the images of processes that are held here fit for another node; return their clocks."""
     free_from_node(directory)
-    add_expiries(pid, directory)
-    note_advice(pid, directory)
-    clocks = read_clocks(pid)
+    add_expiries(directory)
+    for pid in pids:
+        note_advice(pid, directory)
+    clocks = read_clocks(pids[0])
     waits.leave(directory, clocks)
     return clocks
 
@@ -284,14 +293,19 @@ def take_place(directory: Path, group: int, session: int) -> None:
     These may differ from the source's, as an orphan gets its own session on another node. CRIU can
     make the task a leader, but refuses most other differences.
     """
-    for entry in edit(directory, "pstree.img"):
-        pid = entry.number(_PID)
-        # setsid() fails for a group's leader.
-        if entry.number(_SESSION) != pid or group == pid:
-            join(entry, pid if entry.number(_GROUP) == pid else group, session)
+    first = CriuImage(directory / "pstree.img").entries[0]
+    pid = first.number(_PID)
+    # setsid() fails for a group's leader.
+    if first.number(_SESSION) != pid or group == pid:
+        join(directory, pid if first.number(_GROUP) == pid else group, session)
 
 
-def join(entry: Fields, group: int, session: int) -> None:
-    """Set the group and session of a process's entry in pstree.img."""
-    entry.set(_GROUP, group)
-    entry.set(_SESSION, session)
+def join(directory: Path, group: int, session: int) -> None:
+    """Give the first process a group and a session; descendants that share its own follow."""
+    tree = CriuImage(directory / "pstree.img")
+    for field, number in (_GROUP, group), (_SESSION, session):
+        former = tree.entries[0].number(field)
+        for entry in tree.entries:
+            if entry.number(field) == former:
+                entry.set(field, number)
+    tree.save()

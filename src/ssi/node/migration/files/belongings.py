@@ -172,13 +172,13 @@ def _locate(path: str) -> str:
     return f"{SYSROOT}{path}"
 
 
-def find_sizes(belongings: Belongings) -> dict[str, int]:
+def find_sizes(*belongings: Belongings) -> dict[str, int]:
     """Return how long each file is that may have become longer since; raises CannotMove.
 
     A file that was open for writing may have grown; all other files must be unchanged.
     """
     sizes: dict[str, int] = {}
-    for file in belongings.list_named():
+    for file in dict.fromkeys(file for its in belongings for file in its.list_named()):
         there = _locate(file.path)
         with surviving("look at a saved process's file", errno.ENOENT, errno.ENOTDIR):
             status = Path(there).lstat()

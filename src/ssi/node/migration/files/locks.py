@@ -30,7 +30,8 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.migration.criu.criu import VARIABLE, CannotMove
 from ssi.node.migration.criu.watched import Watched
 from ssi.node.process import flocks
-from ssi.node.process.descriptors import find_sharers, is_on_root, is_same
+from ssi.node.process.descriptors import is_on_root, is_same
+from ssi.node.process.insiders import Insiders
 
 LOCKSPACE = "root"
 """The root's lock space in DLM, which mount has made."""
@@ -68,14 +69,13 @@ def list_locks(pid: int) -> list[Lock]:
     return found
 
 
-def find_obstacles(pid: int) -> Iterator[str]:
+def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
     """Tell which locks of a process cannot come along."""
-    for name in os.listdir(f"/proc/{pid}/fd"):
-        if flocks.find_held(pid, int(name)):
-            path = os.readlink(f"/proc/{pid}/fd/{name}")
+    for fd, path in inside.opened[pid]:
+        if path.startswith("/") and flocks.find_held(pid, fd):
             yield f"the process holds a lock of {path} together with processes of its former node"
     held = list_locks(pid)
-    sharers = find_sharers(pid, {lock.fd for lock in held})
+    sharers = inside.find_sharers(pid, {lock.fd for lock in held})
     for lock in held:
         what = f"the process holds a lock of {lock.path}"
         if lock.kind not in KINDS:

@@ -18,7 +18,7 @@ import itertools
 import os
 import re
 import stat
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from ssi.node.base.smallfiles import read_bytes
@@ -45,7 +45,7 @@ _OF_FILE = 1 << 6 | 1 << 7
 _UNLINKED = re.compile(r"\S+ \S+ \S+ \S+ (\d+) +(/.*) \(deleted\)")
 
 
-def find_names(pid: int, directory: Path) -> None:
+def find_names(pids: Sequence[int], directory: Path) -> None:
     """Let the target find the unlinked files of a held process; raises CannotMove, OSError.
 
     A nameless file outside the root stays a ghost file of CRIU's.
@@ -53,8 +53,8 @@ def find_names(pid: int, directory: Path) -> None:
     if not (directory / _REMAPS).exists():
         return
     remaps, files = CriuImage(directory / _REMAPS), CriuImage(directory / "files.img")
-    names = _list_unlinked(pid)
-    links = _list_links(pid, directory)
+    names = {name: inode for pid in pids for name, inode in _list_unlinked(pid).items()}
+    links = list_links(pids, directory)
     by_id = {entry.number(FILE_ID): entry for entry in files.entries}
     solved, given = set(), set()
     for remap in remaps.entries:
@@ -72,7 +72,7 @@ def find_names(pid: int, directory: Path) -> None:
         elif kind == _LINKED:
             for file in entry.inner(REGULAR):
                 name = os.fsdecode(file.text(NAME))
-                file.set(NAME, os.fsencode(find_link(pid, name, names.get(name, 0))))
+                file.set(NAME, os.fsencode(find_link(pids[0], name, names.get(name, 0))))
             given.add(remap.number(_REMAP_BY))
         elif kind != _GHOST:
             continue
@@ -84,12 +84,12 @@ def find_names(pid: int, directory: Path) -> None:
     files.save()
 
 
-def add_inodes(pid: int, directory: Path) -> None:
+def add_inodes(pids: Sequence[int], directory: Path) -> None:
     """Have the target know a held process's files of the root by inode; raises OSError.
 
     CRIU would go by the size, which other processes may change, and another file may have.
     """
-    links, root = _list_links(pid, directory), SYSROOT.stat().st_dev
+    links, root = list_links(pids, directory), SYSROOT.stat().st_dev
     for entry in edit(directory, "files.img"):
         if not entry.has(REGULAR) or not (link := links.get(entry.number(FILE_ID))):
             continue
@@ -117,12 +117,17 @@ def _is_of_root(link: str) -> bool:
     return stat.S_ISREG(status.st_mode) and status.st_dev == SYSROOT.stat().st_dev
 
 
-def _list_links(pid: int, directory: Path) -> dict[int, str]:
+def list_links(pids: Sequence[int], directory: Path) -> dict[int, str]:
     """Return a link in /proc that leads to the file, for each file entry."""
+    return {entry: link for pid in pids for entry, link in _list_links(pid, directory).items()}
+
+
+def _list_links(pid: int, directory: Path) -> dict[int, str]:
     found = {
-        entry: f"/proc/{pid}/fd/{fd}" for fd, (entry, _) in rewrite.list_files(directory).items()
+        entry: f"/proc/{pid}/fd/{fd}"
+        for fd, (entry, _) in rewrite.list_files(directory, pid).items()
     }
-    for memory in read(directory, "mm-*.img"):
+    for memory in read(directory, f"mm-{pid}.img"):
         for mapping in map(Fields, memory.texts(_MAPPINGS)):
             begin, end = mapping.number(_BEGIN), mapping.number(_END)
             if mapping.number(_STATUS) & _OF_FILE:

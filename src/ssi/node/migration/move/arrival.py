@@ -21,6 +21,7 @@ from ssi.node.migration.move.imaging import Criu
 from ssi.node.migration.move.protocol import TargetOutcome, TargetStep
 from ssi.node.migration.move.spec import RemoteFile, Spec
 from ssi.node.migration.move.stages import Progress
+from ssi.node.migration.tree.commons import Copies
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.body import Body, BodyPhase
@@ -105,6 +106,8 @@ class Arrival(Progress):
     stage: enum.IntEnum = dataclasses.field(default=ArrivalStage.COMES, kw_only=True)
     lazy: bool = False
     """A pager fetches the memory of the process."""
+    is_tree: bool = False
+    copies: Copies | None = None
     stood: Stood | None = None
     given_up: bool = False
     """The ghost or stand-in has been given up for the process."""
@@ -149,6 +152,10 @@ class Arrival(Progress):
         return [member.body for member in self.members if member.body]
 
     @property
+    def files(self) -> list[RemoteFile]:
+        return [file for member in self.members for file in member.spec.files]
+
+    @property
     def locks(self) -> list[Lock]:
         return [lock for member in self.members for lock in member.spec.locks]
 
@@ -183,7 +190,7 @@ class Arrival(Progress):
 
     @property
     def program(self) -> Program:
-        return criu.restore(self.move, self.pid, lazy=self.lazy)
+        return criu.restore(self.move, self.pid, lazy=self.lazy, is_tree=self.is_tree)
 
     @property
     def criu_pid(self) -> int:
@@ -207,7 +214,7 @@ class Arrival(Progress):
         `end` completes when the task that CRIU turns into the process has ended.
         """
         words = [end, self.wait(ArrivalStage.READY)]
-        still = await wait_first(words, lambda: self._criu.spent(self.pid, self.criu_pid))
+        still = await wait_first(words, lambda: self._criu.spent(*self.pids, self.criu_pid))
         if self.stage == ArrivalStage.READY:
             if self.takers:
                 await locks.wait_queued(self.takers)
@@ -227,7 +234,7 @@ class Arrival(Progress):
         except (OSError, ValueError):
             return None
         members = [Newcomer(wire.load(Spec, one)) for one in saved["specs"]]
-        arrival = cls(calls, directory, saved["source"], members)
+        arrival = cls(calls, directory, saved["source"], members, is_tree=saved["is_tree"])
         arrival.step = TargetStep.AWAIT_AGAIN
         arrival.given_up = (directory / GIVEN_UP).exists()
         if saved["criu"]:
@@ -242,7 +249,12 @@ class Arrival(Progress):
     def save(self, kernel: LocalKernel) -> None:
         """Record for the next ssid that the process is ready."""
         specs = [member.spec for member in self.members]
-        saved = {"source": self.source, "specs": specs, "criu": self.restorer}
+        saved = {
+            "source": self.source,
+            "specs": specs,
+            "criu": self.restorer,
+            "is_tree": self.is_tree,
+        }
         kernel.write_line(self.directory / RECORD, wire.encode(saved))
 
     async def has_locks(self) -> bool:

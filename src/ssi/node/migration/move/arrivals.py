@@ -22,6 +22,7 @@ from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.move import messages
 from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, ArrivalStage, Newcomer
+from ssi.node.migration.move.descendants import Descendants
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.reception import Reception
 from ssi.node.migration.move.spec import RemoteFile, Spec
@@ -68,6 +69,9 @@ class Arrivals:
         self._relays = equipment.relays
         self._barrier = equipment.barrier
         self._pagers = equipment.pagers
+        self._commons = equipment.commons
+        self._held = table.held
+        self._descendants = Descendants(table)
         self._standing = InPlaceRestores(table.locator, equipment)
         self._reception = Reception(table.rpc, table.recovery, self._settle, self._end)
         self._tasks = Tasks()
@@ -102,6 +106,7 @@ class Arrivals:
                 await self._end_body(body)
         for directory in self._unrecorded:
             await self._end_helpers(directory.name)
+            await self._descendants.remove(directory)
             if (directory / GIVEN_UP).exists():
                 await self._report_given_up(directory)
             self._criu.remove_directory(directory)
@@ -135,7 +140,9 @@ class Arrivals:
         ):
             members = await self._receive(request, call, directory)
             self._rpc.check_stays()
-        arrival = Arrival(self._criu, directory, call.node, members, lazy=lazy)
+        arrival = Arrival(
+            self._criu, directory, call.node, members, lazy=lazy, is_tree=request.is_tree
+        )
         self._add(arrival)
         await arrival.wait_settled()
         if arrival.failure:
@@ -147,7 +154,7 @@ class Arrivals:
         self._kernel.hit("arrival-begun")
         self._criu.set_clocks(arrival.directory, spec.clocks.now())
         await self._locks.check(arrival.locks)
-        self._criu.check_room(pid, arrival.directory)
+        self._criu.check_room(arrival.pids, arrival.directory)
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
         await self._reap_collected(arrival)
         await self._wait_children(pid)
@@ -155,14 +162,17 @@ class Arrivals:
         self._locator.begin_arrival(arrival.move, arrival.pids)
         for member in arrival.pids:
             await self._locator.notify_move(member)
-        await self._free_pids(arrival)
-        # A stand-in would reap a child that ends after the placeholders are chosen.
-        async with self._standing.holding_children(arrival):
-            with self._criu.lifting_signal_limit(pid, arrival.directory):
-                await self._restore_with_children(arrival)
-        for one in arrival.descendants:
-            one.body = self._bodies.expect_in_place(one.make_body(self._bodies), one.spec.pid)
-            self._kernel.raise_usage(one.spec.pid, *one.spec.usage)
+        async with contextlib.AsyncExitStack() as stack:
+            if arrival.is_tree:
+                await self._descendants.make_room(arrival)
+                arrival.copies = self._commons.make_copies(arrival.directory)
+                stack.push_async_callback(arrival.copies.close)
+            # A stand-in would reap a child that ends after the placeholders are chosen.
+            await stack.enter_async_context(self._standing.holding_children(arrival))
+            for member in arrival.pids:
+                stack.enter_context(self._criu.lifting_signal_limit(member, arrival.directory))
+            await self._restore_with_children(arrival)
+        self._descendants.on_restored(arrival)
         self._family.restore_stops(pid, spec.children)
         arrival.save(self._kernel)
         self._kernel.hit("arrival-ready", arrival.criu_pid)
@@ -173,15 +183,6 @@ class Arrivals:
         if left := await self._family.reap_collected(arrival.pid, children):
             reason = f"the ghost of its child {min(left)} has not ended on node{self._locator.node}"
             raise criu.CannotMove(f"{reason}; try again", number=errno.EAGAIN)
-
-    async def _free_pids(self, arrival: Arrival) -> None:
-        """Raise CannotMove unless CRIU can fork the descendants: these replace no process."""
-        for member in arrival.descendants:
-            pid = member.spec.pid
-            is_free = await self._locator.stand_ins.make_room(pid) and not self._kernel.exists(pid)
-            if not is_free or member.spec.home == self._locator.node:
-                reason = f"the PID of its descendant {pid} is taken on node{self._locator.node}"
-                raise criu.CannotMove(reason, number=errno.EEXIST)
 
     async def _wait_children(self, pid: int) -> None:
         """Wait until no child is leaving, or raise CannotMove: the child may wait for this move.
@@ -229,6 +230,7 @@ class Arrivals:
         self, request: messages.Arrive, call: Call, directory: Path
     ) -> list[Newcomer]:
         """Receive images and pages into a directory; return the processes."""
+        specs: list[Spec] = []
         ghost = self._ghosts.find(request.pid)
         takes_place = ghost is not None and ghost.now.kind == GhostKind.PLACEHOLDER
         try:
@@ -237,14 +239,15 @@ class Arrivals:
                 connection = await place.accept()
             with connection:
                 await self._criu.receive_images(connection, directory, request)
-                specs = [await call.receive(Spec) for _ in (request.pid, *request.descendants)]
-                if not all(specs):
-                    raise ProtocolError("a move without a description")
+                while not specs or not specs[-1].is_last:
+                    if (spec := await call.receive(Spec)) is None:
+                        raise ProtocolError("a move without a description")
+                    specs.append(spec)
                 if request.mode == TransferMode.LATER:
                     self._pagers.start(directory, request.pid, call.node, connection)
         except OSError as error:
             raise criu.CannotMove(f"node{self._locator.node} gets no images: {error}") from error
-        return [Newcomer(spec) for spec in specs if spec]
+        return [Newcomer(spec) for spec in specs]
 
     # -- to a node without a ghost or stand-in of the process ------------------------------------
 
@@ -286,6 +289,8 @@ class Arrivals:
     async def _end(self, arrival: Arrival) -> None:
         """Let the process run, or kill the process."""
         continues = arrival.continues
+        if continues and arrival.is_tree:
+            await self._commons.claim(arrival.pid, arrival.directory)
         if continues:
             # The requester of the move need not wait for the rest, and CRIU takes the CPU as
             # soon as CRIU has the verdict.
@@ -317,7 +322,10 @@ class Arrivals:
             for body in arrival.bodies:
                 await self._end_body(body)
             await self._end_helpers(arrival.move)
+            await self._descendants.remove(arrival.directory)
             await self._connections.refuse(arrival.move)
+            if any(one.spec.home == self._locator.node for one in arrival.descendants):
+                await self._held.hold_all(arrival.source, arrival.pids[1:])
         self._family.settle(arrival.pid, continues=continues)
         if arrival.given_up and not continues:
             await self._family.report_lost(arrival.pid, arrival.source)
@@ -345,6 +353,13 @@ class Arrivals:
     async def _on_question(
         self, arrival: Arrival, question: Question, number: int, asker: int
     ) -> PluginAnswer:
+        if arrival.copies and arrival.copies.knows(question, number):
+            return await arrival.copies.answer(question, number, asker)
+        return await self._answer_plugin(arrival, question, number, asker)
+
+    async def _answer_plugin(
+        self, arrival: Arrival, question: Question, number: int, asker: int
+    ) -> PluginAnswer:
         if question == Question.READY:
             arrival.reach(ArrivalStage.READY)
             await arrival.wait(ArrivalStage.CONTINUES)
@@ -367,7 +382,7 @@ class Arrivals:
         return PluginAnswer(Verdict.REFUSED)
 
     async def _give_file(self, arrival: Arrival, entry: int, asker: int) -> PluginAnswer:
-        file = next((one for one in arrival.spec.files if one.entry == entry), None)
+        file = next((one for one in arrival.files if one.entry == entry), None)
         if file is None:
             return PluginAnswer(Verdict.REFUSED)
         try:
@@ -411,12 +426,13 @@ class Arrivals:
             return await self._relays.bring_home(own, saved, flags) if file.relay else os.dup(own)
         if file.process:
             return await self._device.open(file.process, flags)
-        owner, is_own = arrival.first.body, file.ghost == arrival.spec.ghost
+        owners = {member.spec.ghost: member.body for member in arrival.members}
+        owner, is_own = owners.get(file.ghost), file.ghost in owners
         if not file.node or (owner is None and is_own):
             handle = FD_MASK  # this handle leads nowhere: EIO
             opened = await self._device.open(handle, flags, file.pipe)
         else:
-            if owner is None or not is_own:
+            if owner is None:
                 owner = self._bodies.link(file.ghost, file.node)
             handle = self._bodies.handle_of(owner, file.fd)
             opened = await self._device.open(handle, flags, file.pipe)

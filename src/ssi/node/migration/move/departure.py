@@ -17,6 +17,7 @@ from ssi.node.migration.move.protocol import Course
 from ssi.node.migration.move.stages import Progress
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.family import Child
+from ssi.node.process.insiders import Insiders
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.ghost import GhostKind
@@ -98,12 +99,15 @@ class Departure(Progress):
     dump: Dump
     target: int
     members: Sequence[Leaver]
-    """Each after its parent."""
+    """Each after its parent. A family's members are certain only from the freeze on."""
     stage: enum.IntEnum = dataclasses.field(default=DepartureStage.MOVES, kw_only=True)
     resumed: bool = False
     """An earlier ssid began this departure."""
     takes_place: bool = False
     """The target gives up a placeholder: if the restore fails, the parent sees the process end."""
+    is_tree: bool = False
+    inside: Insiders | None = None
+    """The look at the frozen members."""
     course: Course = dataclasses.field(default_factory=Course)
 
     @property
@@ -124,6 +128,12 @@ class Departure(Progress):
         return [member.body for member in self.members if member.body]
 
     @property
+    def homecomers(self) -> list[Cell[Body]]:
+        """The descendants whose ghosts are on the target."""
+        bodies = (member.body for member in self.descendants if member.body)
+        return [body for body in bodies if body.now.home == self.target]
+
+    @property
     def directory(self) -> Path:
         return self.dump.directory
 
@@ -139,7 +149,7 @@ class Departure(Progress):
     @property
     def is_reversible(self) -> bool:
         """Whether the move can still be undone when CRIU fails to release the processes."""
-        return not self.bodies and not self.descendants
+        return not self.bodies and not self.is_tree
 
     @property
     def continues(self) -> bool:
@@ -153,6 +163,7 @@ class Departure(Progress):
             "target": self.target,
             "criu": self.dump.criu,
             "takes_place": self.takes_place,
+            "is_tree": self.is_tree,
             "course": self.course.resumed,
         }
         kernel.write_line(self.directory / RECORD, wire.encode(saved))
@@ -171,5 +182,6 @@ class Departure(Progress):
             members,
             resumed=True,
             takes_place=saved["takes_place"],
+            is_tree=saved["is_tree"],
             course=wire.load(Course, saved["course"]),
         )

@@ -103,14 +103,14 @@ class Departures:
         caller: Caller,
         *,
         whole: bool = False,
-        descendants: Sequence[int] = (),
+        is_tree: bool = False,
     ) -> None:
         """Move a process of any node to `target`; raises SsiError with the reason for a failure.
 
         With `whole` the process waits on the target for all its memory, however large.
-        `descendants` move along or not at all; each is listed after its parent.
+        With `is_tree` its descendants move along, or no process does.
         """
-        request = messages.Move(pid, target, caller, self._kernel.make_id(), whole, descendants)
+        request = messages.Move(pid, target, caller, self._kernel.make_id(), whole, is_tree)
         reply = NOBODY
         for _ in range(TRIES):
             reply = await self._foreign.ask_where(request)
@@ -143,8 +143,7 @@ class Departures:
             # The process is CRIU now, which belongs to root.
             if Transit.RETURNING in self._locator.transit_of(pid):
                 return Reply(errno.EALREADY, text=MOVING)
-            for member in request.pids:
-                self._criu.check_right(member, request.caller)
+            self._criu.check_right(pid, request.caller)
             await self._move_alone(request)
         except (ProcessLookupError, FileNotFoundError) as error:
             if self._kernel.is_ending(pid):
@@ -162,7 +161,7 @@ class Departures:
 
     async def _move_alone(self, request: messages.Move) -> None:
         """Move a process unless the process is moving already."""
-        pids, target = set(request.pids), request.target
+        pids, target = set(self._list_members(request)), request.target
         if any(Transit.LEAVING in self._locator.transit_of(pid) for pid in pids):
             raise CannotMove(MOVING, number=errno.EALREADY)
         self._locator.begin_departure(request.once, pids)
@@ -170,13 +169,16 @@ class Departures:
             for before in [one for one in self._all.values() if pids.intersection(one.pids)]:
                 # The process has come back since that move, or an earlier ssid began that move.
                 await before.wait(DepartureStage.STAYED)
-                is_same = before.target == target and pids.issubset(before.pids)
+                is_same = before.target == target and request.pid in before.pids
                 if before.resumed and before.continues and is_same:
                     return
             if target != self._locator.node:
                 await self._move_patiently(request)
         finally:
             self._locator.end_transit(request.once)
+
+    def _list_members(self, request: messages.Move) -> Sequence[int]:
+        return self._criu.look_at(request.pid, is_tree=request.is_tree).pids
 
     async def _move_patiently(self, request: messages.Move) -> None:
         """Move a process, and begin again if the process has changed meanwhile."""
@@ -192,16 +194,20 @@ class Departures:
         pid, target = request.pid, request.target
         if not self._rpc.is_alive(target):
             raise CannotMove(f"node{target} is not up", number=errno.EHOSTDOWN)
-        if any(map(self._criu.has_lost_first, request.pids)):
+        if self._criu.has_lost_first(pid):
             # The later steps would take such a process for ended.
             raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
-        for member in request.pids:
-            await self._dumps.make_ready(member)
+        await self._dumps.make_all_ready(self._list_members(request))
         while relative := self._find_leaving_relative(pid):
             await relative.wait(DepartureStage.CONTINUES)
-        members = [self._make_member(one) for one in request.pids]
-        mode = self._criu.choose_mode(pid, whole=request.whole)
-        departure = Departure(self._dumps.load(pid, mode, request.descendants), target, members)
+        members = [self._make_member(one) for one in self._list_members(request)]
+        # Memory that follows would need a pager for each process, and the source afterwards.
+        mode = TransferMode.BY_CRIU
+        if not request.is_tree:
+            mode = self._criu.choose_mode(pid, whole=request.whole)
+        dump = self._dumps.load(pid, mode, is_tree=request.is_tree)
+        departure = Departure(dump, target, members, is_tree=request.is_tree)
+        dump.prepare = functools.partial(self._on_frozen, departure, request)
         self._all[departure.move] = departure
         moving = self._tasks.spawn(self._carry(departure))
         await wait_first([asyncio.shield(moving), departure.wait(DepartureStage.RUNS)])
@@ -215,6 +221,24 @@ class Departures:
                 raise
             # CRIU's errors about a process that has ended meanwhile are useless.
             raise ProcessLookupError(pid) from error
+
+    async def _on_frozen(self, departure: Departure, request: messages.Move) -> None:
+        """Fix the members, as a family may have grown or shrunk, and inspect them."""
+        departure.inside = inside = self._criu.look_at(request.pid, is_tree=request.is_tree)
+        if request.is_tree and not departure.dump.is_decided:
+            for pid in inside.pids[1:]:
+                phases = self._locator.transit_of(pid)
+                if phases & ~Transit.LEAVING or (phases and pid not in departure.pids):
+                    raise Changed(f"its descendant {pid} is being moved", number=errno.EALREADY)
+                try:
+                    self._criu.check_right(pid, request.caller)
+                except CannotMove as error:
+                    raise CannotMove(
+                        f"its descendant {pid}: {error}", number=error.number
+                    ) from None
+            departure.members = [departure.first, *map(self._make_member, inside.pids[1:])]
+            self._locator.begin_departure(request.once, inside.pids)
+        await self._inspection.check_frozen(departure, inside)
 
     def _make_member(self, pid: int) -> Leaver:
         start_time = self._kernel.find_start(pid)
@@ -279,8 +303,9 @@ class Departures:
             pid,
             departure.dump.mode,
             sum(map(self._criu.count_pages, pids)),
-            sum(map(self._criu.count_own, pids)),
+            0 if departure.is_tree else self._criu.count_own(pid),
             tuple(self._criu.list_instructions()),
+            departure.is_tree,
             descendants,
             [(body.pid, body.known_as) for body in bodies if body.pid != body.known_as],
         )
@@ -304,11 +329,9 @@ class Departures:
     ) -> None:
         """Dump the process, and have the target restore the process; raises CannotMove."""
         dump = departure.dump
-        for pid in departure.pids:
-            if waiting := await self._connections.close(departure.move, pid):
-                reason = f"the process has not accepted {waiting} connections"
-                raise CannotMove(reason, number=errno.EAGAIN)
-        dump.prepare = functools.partial(self._inspection.check_frozen, departure)
+        if waiting := await self._connections.close(departure.move, departure.pids):
+            reason = f"the process has not accepted {waiting} connections"
+            raise CannotMove(reason, number=errno.EAGAIN)
         dump.begin(connection)
         refused = asyncio.ensure_future(stream.answer())
         is_dumped = False

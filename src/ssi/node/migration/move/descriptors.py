@@ -26,7 +26,6 @@ from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import LONGEST_ANSWER, make_ghost
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.rewrite import FileType
-from ssi.node.migration.files import unlinked
 from ssi.node.migration.files.locks import list_locks
 from ssi.node.migration.move.spec import RemoteFile
 from ssi.node.migration.obstacles import sockets
@@ -36,8 +35,9 @@ from ssi.node.porter.frames import ObjectKind
 from ssi.node.porter.opened import kind_of
 from ssi.node.process import flocks, positions
 from ssi.node.process.bodies import FD_MASK
-from ssi.node.process.descriptors import describe_one, find_sharers, flags_of, is_same, list_open
+from ssi.node.process.descriptors import describe_one, flags_of, is_same, list_open
 from ssi.node.process.device import PATH, Device, duplicated, duplicated_socket
+from ssi.node.process.insiders import Insiders
 from ssi.node.process.jobcontrol import list_people
 from ssi.node.process.lifecycle.body import Body, BodyPhase
 from ssi.node.process.lifecycle.table import Cell
@@ -65,6 +65,17 @@ class Sorted:
     """The remnants on other nodes whose descriptors the process uses, by their ids."""
 
 
+@dataclasses.dataclass(slots=True)
+class Sorting:
+    """What the processes of one move share while their descriptors are sorted."""
+
+    inside: Insiders
+    directory: Path
+    bodies: Collection[Cell[Body]]
+    entries: set[int] = dataclasses.field(default_factory=set)
+    """The file entries that the plugin is to open. Each belongs to its first holder."""
+
+
 class Files:
     """The descriptors of this node's processes."""
 
@@ -73,22 +84,14 @@ class Files:
         self._device = device
         self._relays = relays
 
-    async def sort(
-        self,
-        pid: int,
-        body: Cell[Body] | None,
-        directory: Path,
-        keeper: str,
-        shared: Collection[int],
-    ) -> Sorted:
-        """Sort the descriptors of a process, and rewrite its images in `directory` to match.
+    async def sort(self, pid: int, move: Sorting, keeper: str, shared: Collection[int]) -> Sorted:
+        """Sort the descriptors of a process, except for those that an earlier member has too.
 
         The ghost with the id `keeper` gets the descriptors that stay; `shared` is the result of
         `find_shared`. Raises CannotMove.
         """
-        entries: set[int] = set()
-        found = Sorted()
-        files = rewrite.list_files(directory)
+        found, entries, directory = Sorted(), move.entries, move.directory
+        files = rewrite.list_files(directory, pid)
         halves = {fd for fd in shared if files[fd][1] == FileType.UNIX}
         for fd, (entry, kind) in files.items():
             if entry in entries or not (kind in STAYS or (kind in STAYS_SHARED and fd in shared)):
@@ -96,12 +99,12 @@ class Files:
             entries.add(entry)
             flags, differs = flags_of(pid, fd), Message()
             if kind == FileType.REGULAR:
-                differs = await self._describe_file(pid, body, fd, found)
+                differs = await self._describe_file(pid, move, fd, found)
             elif kind == FileType.EXTERNAL:
-                differs = await self._describe_handle(pid, body, fd, found)
+                differs = await self._describe_handle(pid, move, fd, found)
             elif fd in halves:
                 image = path_of(directory, entry)
-                differs = await self._describe_half(pid, body, fd, found, image)
+                differs = await self._describe_half(pid, move, fd, found, image)
             pipe = read_pipe(pid, fd, await asyncio.to_thread(os.stat, f"/proc/{pid}/fd/{fd}"))
             file = RemoteFile(
                 entry, self._locator.node, keeper, fd, flags, relay=fd in halves, pipe=pipe
@@ -116,30 +119,24 @@ class Files:
                 f"the process has too many descriptors that would stay here: {len(found.kept)}",
                 number=errno.EBUSY,
             )
-        unlinked.keep_mapped(directory, entries)
-        rewrite.make_external(directory, entries)
         return found
 
-    async def _describe_file(
-        self, pid: int, body: Cell[Body] | None, fd: int, found: Sorted
-    ) -> Message:
+    async def _describe_file(self, pid: int, move: Sorting, fd: int, found: Sorted) -> Message:
         """Return the fields of File for a shared file, with the ghost that performs its flock()."""
         one = await asyncio.to_thread(describe_one, pid, fd, flags_of(pid, fd))
         if not one.position:
             return {"ghost": "", "opened": one} if one.path else {}
         owner = Message()
         if handle := flocks.find_locker(pid, fd):
-            owner = self._find_owner(handle, body, found)
-        elif not await asyncio.to_thread(_has_sharer, pid, fd):
+            owner = self._find_owner(handle, move, found)
+        elif not await asyncio.to_thread(_has_sharer, pid, fd, move.inside):
             owner = {"ghost": ""}
         if not owner and any(lock.fd == fd for lock in list_locks(pid)):
             reason = f"the process holds a lock of {one.path}, which others have open as well"
             raise CannotMove(reason, number=errno.EBUSY)
         return {**owner, "opened": one}
 
-    async def _describe_handle(
-        self, pid: int, body: Cell[Body] | None, fd: int, found: Sorted
-    ) -> Message:
+    async def _describe_handle(self, pid: int, move: Sorting, fd: int, found: Sorted) -> Message:
         """Return the fields of File that say where a descriptor of a device leads."""
         try:
             handle = await self._device.find_handle(pid, fd)
@@ -150,17 +147,17 @@ class Files:
             raise CannotMove(f"its descriptor {fd} is of a device of this node") from error
         if kind_of(handle) == ObjectKind.PROCESS:
             return {"process": handle}
-        return self._find_owner(handle, body, found)
+        return self._find_owner(handle, move, found)
 
     async def _describe_half(
-        self, pid: int, body: Cell[Body] | None, fd: int, found: Sorted, path: Path
+        self, pid: int, move: Sorting, fd: int, found: Sorted, path: Path
     ) -> Message:
         """Return where the far end of a socket is, and write the socket's state to `path`."""
         with duplicated_socket(pid, fd) as near:
             inode = os.fstat(near.fileno()).st_ino
             halves = sockets.ask_unix(inode).halves
             relay = self._relays.find(inode)
-            owner = self._find_owner(relay.handle, body, found) if relay and relay.handle else {}
+            owner = self._find_owner(relay.handle, move, found) if relay and relay.handle else {}
             try:
                 if relay and owner:
                     await self._relays.freeze(relay, path, near, halves)
@@ -170,7 +167,7 @@ class Files:
                 raise CannotMove(f"its descriptor {fd}: {error.strerror}") from error
         return owner
 
-    def _find_owner(self, handle: int, body: Cell[Body] | None, found: Sorted) -> Message:
+    def _find_owner(self, handle: int, move: Sorting, found: Sorted) -> Message:
         """Return the owner of a handle's object; nothing if the descriptor stays here."""
         try:
             owner, theirs = self._locator.bodies.of(handle)
@@ -179,15 +176,17 @@ class Files:
             return {"fd": handle & FD_MASK, "node": 0, "ghost": ""}
         if owner.now.phase is BodyPhase.LINK:
             found.owners[owner.now.id] = owner
-        elif owner is not body:
+        elif owner not in move.bodies:
             # The handle belongs to another body, such as a parent that forked the process here.
             return {}
         return {"fd": theirs, "node": owner.now.home, "ghost": owner.now.id}
 
-    async def list_left(self, pid: int, owner: Cell[Body]) -> list[int]:
-        """Return the descriptors of `owner` that local processes other than `pid` have open."""
+    async def list_left(self, pids: Collection[int], owner: Cell[Body]) -> list[int]:
+        """Return the descriptors of `owner` that local processes other than `pids` have open."""
+        if len(pids) > 1 and not owner.now.is_used:
+            return []
         found = set()
-        others = set(list_people()) - self._locator.hidden - {pid}
+        others = set(list_people()) - self._locator.hidden - set(pids)
         for other, fd, shown in await asyncio.to_thread(_list_remote, others):
             # The descriptor is closed, of another device (ENXIO), or has no ghost (EIO).
             with surviving(
@@ -226,19 +225,19 @@ def _list_remote(pids: Collection[int]) -> list[tuple[int, int, int]]:
     return found
 
 
-def _has_sharer(pid: int, fd: int) -> bool:
-    return any(is_same(pid, fd, *other) for other in find_sharers(pid, [fd])[fd])
+def _has_sharer(pid: int, fd: int, inside: Insiders) -> bool:
+    return any(is_same(pid, fd, *other) for other in inside.find_sharers(pid, [fd])[fd])
 
 
-def find_shared(pid: int) -> set[int]:
-    """Return the descriptors of a frozen process whose state other processes can change.
+def find_shared(pid: int, inside: Insiders) -> set[int]:
+    """Return the descriptors of a frozen process whose state outsiders can change.
 
     These are shared pipes, sockets with a foreign peer, and files with a shared position.
     """
     pipes: dict[str, list[int]] = {}
     inodes: dict[int, int] = {}
     files = []
-    for fd, name in list_open(pid):
+    for fd, name in inside.opened[pid]:
         status = Path(f"/proc/{pid}/fd/{fd}").stat()
         if name.startswith("pipe:"):
             pipes.setdefault(name, []).append(fd)
@@ -246,10 +245,10 @@ def find_shared(pid: int) -> set[int]:
             inodes[fd] = status.st_ino
         elif stat.S_ISREG(status.st_mode):
             files.append(fd)
-    sharers = find_sharers(pid, [*files, *(fds[0] for fds in pipes.values())])
-    found = set(_find_halves(inodes))
-    for fds in pipes.values():
-        if sharers[fds[0]] or _has_foreign_end(pid, fds):
+    sharers = inside.find_sharers(pid, [*files, *(fds[0] for fds in pipes.values())])
+    found = set(_find_halves(inodes, inside.sockets))
+    for name, fds in pipes.items():
+        if sharers[fds[0]] or _has_foreign_end(inside.holders[name]):
             found.update(fds)
     for fd in files:
         if any(is_same(pid, fd, *other) for other in sharers[fd]) or positions.find_of(pid, fd):
@@ -262,28 +261,32 @@ def find_changes(pid: int) -> list[str]:
     found: dict[int, str] = {}
     with contextlib.suppress(OSError):  # the move itself refuses a process that has ended
         if not features.PIPES:
-            found = dict.fromkeys(find_shared(pid), "shared, and this kernel lacks a feature")
+            found = dict.fromkeys(
+                find_shared(pid, Insiders(pid)), "shared, and this kernel lacks a feature"
+            )
         opened = list_open(pid)
         inodes = {fd: int(name[8:-1]) for fd, name in opened if name.startswith("socket:[")}
-        found |= dict.fromkeys(_find_halves(inodes), "a socket that could pass no more descriptors")
+        found |= dict.fromkeys(
+            _find_halves(inodes, set(inodes.values())),
+            "a socket that could pass no more descriptors",
+        )
     return [f"descriptor {fd} is {what}" for fd, what in sorted(found.items())]
 
 
-def _has_foreign_end(pid: int, fds: Sequence[int]) -> bool:
+def _has_foreign_end(ends: Sequence[tuple[int, int]]) -> bool:
     """Return whether a pipe has an open end that is not among these descriptors.
 
     The kernel also counts an end that no process shows, such as one in transit in a socket.
     """
-    modes = {flags_of(pid, fd) & os.O_ACCMODE for fd in fds}
+    modes = {flags_of(pid, fd) & os.O_ACCMODE for pid, fd in ends}
     if modes not in ({os.O_RDONLY}, {os.O_WRONLY}):
         return False
-    with duplicated(pid, fds[0]) as mine:
+    with duplicated(*ends[0]) as mine:
         closed = select.poll()
         closed.register(mine, select.POLLHUP | select.POLLERR)
         return not closed.poll(0)
 
 
-def _find_halves(inodes: dict[int, int]) -> Iterator[int]:
+def _find_halves(inodes: dict[int, int], own: Collection[int]) -> Iterator[int]:
     """Yield the descriptors of sockets whose other end another process has."""
-    own = set(inodes.values())
     return (fd for fd, inode in inodes.items() if sockets.ask_unix(inode).is_half(own))

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import enum
 import os
@@ -64,7 +65,7 @@ class Dump(Progress):
     """CRIU, from its start."""
     mode: TransferMode = TransferMode.BY_CRIU
     """How the memory of the process travels."""
-    descendants: Sequence[int] = ()
+    is_tree: bool = False
     stage: enum.IntEnum = dataclasses.field(default=DumpStage.RUNS, kw_only=True)
     line: socket.socket | None = None
     """The connection for the images."""
@@ -155,7 +156,7 @@ class Dump(Progress):
 
     async def _prepare(self) -> PluginAnswer:
         try:
-            for pid in self.pid, *self.descendants:
+            for pid in self._criu.look_at(self.pid, is_tree=self.is_tree).pids:
                 self.nices |= self._criu.read_nices(pid)
             if self.prepare:
                 await self.prepare()
@@ -184,8 +185,15 @@ class Dumps:
         )
         await self._criu.learn_kernel()
 
+    async def make_all_ready(self, pids: Sequence[int]) -> None:
+        """As `make_ready`, for a family whose descendants may end meanwhile."""
+        await self.make_ready(pids[0])
+        for pid in pids[1:]:
+            with contextlib.suppress(ProcessLookupError):
+                await self._pagers.wait(pid)
+
     def load(
-        self, pid: int, mode: TransferMode = TransferMode.BY_CRIU, descendants: Sequence[int] = ()
+        self, pid: int, mode: TransferMode = TransferMode.BY_CRIU, *, is_tree: bool = False
     ) -> Dump:
         """Have CRIU be loaded, and do nothing to a process yet; raises ProcessLookupError."""
         start_time = self._kernel.find_start(pid)
@@ -195,8 +203,8 @@ class Dumps:
         directory = self._criu.departures / move
         directory.mkdir(mode=0o700, parents=True)
         with on_failure(lambda: self._criu.remove_directory(directory)):
-            dumper = self._criu.start_dump(move, [pid, *descendants], directory, mode)
-        dump = Dump(self._kernel, self._criu, pid, start_time, directory, dumper, mode, descendants)
+            dumper = self._criu.start_dump(move, pid, directory, mode, is_tree=is_tree)
+        dump = Dump(self._kernel, self._criu, pid, start_time, directory, dumper, mode, is_tree)
         self._add(dump)
         return dump
 

@@ -10,6 +10,7 @@ from ssi.node.migration.memory.pagers import Pagers
 from ssi.node.migration.move.descriptors import Files
 from ssi.node.migration.move.imaging import Criu
 from ssi.node.migration.obstacles.obstacles import Obstacles
+from ssi.node.migration.tree.commons import Commons
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.relay.relays import Relays
 from ssi.node.process.device import Device
@@ -27,3 +28,4 @@ class Equipment(Value):
     locks: Locks
     connections: Connections
     device: Device
+    commons: Commons

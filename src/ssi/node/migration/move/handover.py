@@ -16,17 +16,19 @@ from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base.pids import origin_of
 from ssi.node.cluster.ics.ics import Stream
 from ssi.node.migration.criu.barrier import PluginAnswer, Verdict, make_ghost
+from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import CriuKilled, Fate, wait_first
 from ssi.node.migration.move import dumps, messages
 from ssi.node.migration.move.departure import Departure, DepartureStage, Leaver, Plan
-from ssi.node.migration.move.descriptors import Sorted, refuse_descriptors
+from ssi.node.migration.move.descriptors import Sorted, Sorting, refuse_descriptors
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.protocol import Step, step
 from ssi.node.migration.move.spec import Spec
+from ssi.node.objects.connections.moving import NONE
 from ssi.node.objects.notices import NoticesMissed
 from ssi.node.process.family import Child, Family
-from ssi.node.process.lifecycle.body import BodyPhase, on_leave
+from ssi.node.process.lifecycle.body import BodyPhase, on_home, on_leave
 from ssi.node.process.lifecycle.ghost import Contact, Ghost, GhostKind, on_forget
 from ssi.node.process.lifecycle.users import Users
 from ssi.node.process.messages import BodyMoves, FindBody
@@ -56,12 +58,16 @@ class Handover:
         self._bodies = family.locator.bodies
         self._family = family
         self._files = equipment.files
+        self._commons = equipment.commons
 
     async def hand_over(
         self, departure: Departure, stream: Stream[None], connection: socket.socket
     ) -> None:
         """Have the target restore and run the held process; raises SsiError."""
-        specs = [await self._make_ready(departure, member) for member in departure.members]
+        specs = await self._make_ready(departure)
+        for body in departure.homecomers:
+            # The target gives up these ghosts, and makes held ghosts if the move fails.
+            self._bodies.apply(body, on_home, departure.target)
         departure.save(self._kernel)
         await self.run(departure, lambda _: self._offer(departure, specs, stream, connection))
 
@@ -94,17 +100,36 @@ class Handover:
 
     # -- images and description ------------------------------------------------------------------
 
-    async def _make_ready(self, departure: Departure, member: Leaver) -> Spec:
-        """Plan the ghost that stays here, and rewrite the images for the target."""
-        pid, body, directory = member.pid, member.body, departure.directory
+    async def _make_ready(self, departure: Departure) -> list[Spec]:
+        """Plan the ghosts that stay here, and rewrite the images for the target."""
+        inside, directory, members = departure.inside, departure.directory, departure.members
+        assert inside
+        move, sessions = Sorting(inside, directory, departure.bodies), set()
+        if departure.is_tree:
+            objects = await asyncio.to_thread(self._commons.save, inside, directory)
+            move.entries.update(end.entry for end in objects.ends)
+            sessions = {terminal.session for terminal in objects.ptys}
+        found = [await self._files.sort(one.pid, move, one.keeper, one.shared) for one in members]
+        clocks = await asyncio.to_thread(
+            self._criu.prepare_images, departure.pids, directory, departure.dump.mode, move.entries
+        )
+        pairs = zip(members, found, strict=True)
+        specs = [await self._describe(departure, member, its, clocks) for member, its in pairs]
+        # The death of the home must not hang up a terminal that has moved along.
+        return [
+            dataclasses.replace(one, tty=0) if one.session in sessions else one for one in specs
+        ]
+
+    async def _describe(
+        self, departure: Departure, member: Leaver, found: Sorted, clocks: ClockReadings
+    ) -> Spec:
+        pid, body = member.pid, member.body
         member.children = self.list_children(departure, member)
-        found = await self._files.sort(pid, body, directory, member.keeper, member.shared)
         there = (
             [body] if body and body.now.home == departure.target else list(found.owners.values())
         )
         owner = next((one for one in there if one.now.home == departure.target), None)
-        left = await self._files.list_left(pid, owner) if owner else []
-        clocks = await self._criu.prepare_images(pid, directory, departure.dump.mode)
+        left = await self._files.list_left(departure.pids, owner) if owner else []
         member.plan = self._plan(departure, member, found)
         group, session, tty = (int(field) for field in self._kernel.read_stat(pid)[2:5])
         parent = self._parent_of(member)
@@ -120,13 +145,14 @@ class Handover:
             self._locator.stand_ins.devices_of(pid),
             bool(body and body.now.pinned),
             found.files,
-            [child for child in member.children if child.pid not in departure.pids],
+            [] if departure.is_tree else member.children,
             self._criu.list_locks(pid),
             left,
             clocks,
-            self._connections.list_of(departure.move),
+            self._connections.list_of(departure.move) if member is departure.first else NONE,
             self._kernel.read_usage(pid),
             body.now.ghost_pid if body else 0,
+            is_last=member is departure.members[-1],
         )
 
     def list_children(self, departure: Departure, member: Leaver) -> list[Child]:
@@ -180,7 +206,7 @@ class Handover:
         stream: Stream[None],
         connection: socket.socket,
     ) -> None:
-        watches = self._criu.list_watches(departure.directory)
+        watches = {pid: self._criu.list_watches(pid, departure.directory) for pid in departure.pids}
         try:
             await self._criu.send_images(connection, departure.directory)
         except OSError as error:
@@ -188,8 +214,9 @@ class Handover:
         if departure.dump.mode == TransferMode.LATER:
             # From now on only the page server and the pager use the connection.
             connection.close()
-        if self._criu.has_events(departure.first.pid, watches):
+        if any(map(self._criu.has_events, watches, watches.values())):
             raise Changed("a watched file has changed (inotify)", number=errno.EAGAIN)
+        await self._check_newcomers(departure)
         self._kernel.hit("departure-sent", departure.dump.criu.pid)
         if departure.goes_home or departure.takes_place:
             await departure.dump.hold()
@@ -198,10 +225,20 @@ class Handover:
         for spec in specs:
             await stream.send(spec)
         await self._await_ready(departure, stream)
-        if self._criu.has_events(departure.first.pid, watches):
+        if any(map(self._criu.has_events, watches, watches.values())):
             # The events may be older than the target's watches, and it is too late to refuse.
             await self._rpc.tell(departure.target, NoticesMissed())
         self._kernel.hit("departure-ready", departure.dump.criu.pid)
+
+    async def _check_newcomers(self, departure: Departure) -> None:
+        """Raise Changed if an outsider has reached an object that the family takes along."""
+        look = self._commons.has_newcomer
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a member is killed
+            if departure.is_tree and await asyncio.to_thread(
+                look, departure.first.pid, departure.directory
+            ):
+                reason = "another process has just reached its Unix socket or its FIFO"
+                raise Changed(reason, number=errno.EAGAIN)
 
     async def _ask(self, departure: Departure) -> None:
         if not (await self._ask_target(departure)).ready:
@@ -243,7 +280,7 @@ class Handover:
             if ghost := self._ghosts.get(member.keeper):
                 self._ghosts.apply(ghost, on_forget)
         for member in departure.members:
-            await self._notify_relatives(member, self._locator.node)
+            await self._notify_relatives(departure, member, self._locator.node)
 
     async def _refuse(self, departure: Departure) -> None:
         await self._rpc.tell(departure.target, messages.EndArrival(departure.move, continues=False))
@@ -254,12 +291,15 @@ class Handover:
         may_be_named = self._rpc.has_repeated or departure.descendants
         is_in_doubt, is_lost = departure.course.is_redirected and may_be_named, False
         for body in departure.bodies:
+            if body in departure.homecomers:
+                continue  # its parent is a member, and has seen nothing
             home, request = body.now.home, FindBody(body.now.id)
             if home == departure.target or (is_in_doubt and self._rpc.is_up(home)):
                 with contextlib.suppress(NodeLost):  # then the ghost's fate is unknown
                     is_lost |= await self._rpc.ask(home, request) != self._locator.node
-        if departure.takes_place and not is_lost:
-            is_lost = (await self._ask_target(departure)).given_up
+        if (departure.takes_place or departure.homecomers) and not is_lost:
+            # The answer also waits until the descendants have ghosts again.
+            is_lost = (await self._ask_target(departure)).given_up and departure.takes_place
         if is_lost:
             raise CannotMove("the parent has seen the process end")
 
@@ -294,6 +334,8 @@ class Handover:
         await self._bodies.wait_for(
             lambda: all(not body.now.reported or body.now.is_gone for body in bodies)
         )
+        if not departure.goes_home and not departure.takes_place:
+            await self._check_newcomers(departure)  # else a refusal would kill the family by now
         if departure.descendants and any(body.now.doomed for body in bodies):
             raise CannotMove(KILLED)  # a ghost's refusal would cost the others their lives
         self.check_parent(departure)
@@ -305,7 +347,9 @@ class Handover:
         for member in departure.members:
             if member.body and (home := member.body.now.home) != target:
                 with contextlib.suppress(NodeLost):
-                    is_named = await self._notify_ghost(member, home, member.ghost, target)
+                    is_named = await self._notify_ghost(
+                        departure, member, home, member.ghost, target
+                    )
                     if not is_named:
                         raise CannotMove(KILLED)
         # Once a ghost names the target, there is no way back.
@@ -315,7 +359,7 @@ class Handover:
             if member.plan.kind and not self._ghosts.get(member.keeper):
                 self._ghosts.add(self._make_keeper(departure, member))
         for member in departure.members:
-            await self._notify_relatives(member, target)
+            await self._notify_relatives(departure, member, target)
 
     def _make_keeper(self, departure: Departure, member: Leaver) -> Ghost:
         """Return the record of the ghost that a member becomes here."""
@@ -339,13 +383,15 @@ class Handover:
     def _make_verdict(self, departure: Departure, member: Leaver) -> PluginAnswer:
         if not member.plan.kind:
             return PluginAnswer(Verdict.KILL)
-        pending = self._criu.list_pending(departure.directory)
+        pending = self._criu.list_pending(departure.directory, member.pid)
         return make_ghost(departure.target, member.plan.kept, pending)
 
     async def _release(self, departure: Departure) -> None:
         self._kernel.hit("departure-committed", departure.dump.criu.pid)
         for body in departure.bodies:
             self._bodies.apply(body, on_leave)
+        if departure.is_tree:
+            await self._commons.release(departure.first.pid, departure.directory)
         others = {one.pid: self._make_verdict(departure, one) for one in departure.descendants}
         departure.dump.decide(self._make_verdict(departure, departure.first), others)
         if failure := await self._await_done(departure):
@@ -385,17 +431,19 @@ class Handover:
 
     # -- notices to other nodes ------------------------------------------------------------------
 
-    async def _notify_relatives(self, member: Leaver, node: int) -> None:
+    async def _notify_relatives(self, departure: Departure, member: Leaver, node: int) -> None:
         """Tell remnants and children the next node of the process."""
         for other, key in member.plan.owners:
             with contextlib.suppress(NodeLost):
-                await self._notify_ghost(member, other, key, node)
+                await self._notify_ghost(departure, member, other, key, node)
         await self._family.report_moved(member.pid, member.children, node)
 
-    async def _notify_ghost(self, member: Leaver, node: int, key: str, target: int) -> bool:
+    async def _notify_ghost(
+        self, departure: Departure, member: Leaver, node: int, key: str, target: int
+    ) -> bool:
         """Tell a ghost which node will use its descriptors; return whether the ghost exists."""
         owner = self._bodies.get(key)
-        left = await self._files.list_left(member.pid, owner) if owner else []
+        left = await self._files.list_left(departure.pids, owner) if owner else []
         asking = asyncio.ensure_future(self._rpc.ask(node, BodyMoves(key, target, left)))
         if owner and owner is member.body:
             # The request is not for the home's next boot, which waits for the end of this move.

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import errno
 import functools
@@ -27,6 +26,7 @@ from ssi.node.migration.memory import capacity, pagers, transfer
 from ssi.node.migration.move import descriptors, room
 from ssi.node.migration.move.messages import Arrive
 from ssi.node.migration.obstacles import obstacles, threads, unsupported
+from ssi.node.process.insiders import Insiders
 
 logger = logging.getLogger(__name__)
 
@@ -45,6 +45,7 @@ class Criu:
     check_right = staticmethod(obstacles.check_right)
     find_lost = staticmethod(obstacles.find_lost)
     has_lost_first = staticmethod(threads.has_lost_first)
+    look_at = staticmethod(Insiders)
     find_shared = staticmethod(descriptors.find_shared)
     list_locks = staticmethod(locks.list_locks)
     choose_mode = staticmethod(pagers.choose_mode)
@@ -81,13 +82,10 @@ class Criu:
     end_takers = staticmethod(locks.end_takers)
 
     def start_dump(
-        self, move: str, pids: Sequence[int], directory: Path, mode: TransferMode
+        self, move: str, pid: int, directory: Path, mode: TransferMode, *, is_tree: bool
     ) -> Watched:
-        """Start `criu dump`, which is to be reaped; raises CannotMove."""
-        if len(pids) > 1:
-            # The preloaded code hides all children, and the plugin holds one process.
-            raise criu.CannotMove("processes move one at a time", number=errno.EOPNOTSUPP)
-        return Watched(criu.dump(move, pids[0], directory, mode))
+        """Start `criu dump`, which is to be reaped."""
+        return Watched(criu.dump(move, pid, directory, mode, is_tree=is_tree))
 
     # -- the images --------------------------------------------------------------------------------
 
@@ -102,18 +100,25 @@ class Criu:
     def remove_directory(self, directory: Path) -> None:
         shutil.rmtree(directory, ignore_errors=True)
 
-    async def prepare_images(self, pid: int, directory: Path, mode: TransferMode) -> ClockReadings:
-        """Rewrite the images of a held process for another node; return the process's clocks."""
-        clocks = await asyncio.to_thread(rewrite.free_process, pid, directory)
+    def prepare_images(
+        self, pids: Sequence[int], directory: Path, mode: TransferMode, external: Collection[int]
+    ) -> ClockReadings:
+        """Rewrite the images of held processes for another node; return the processes' clocks.
+
+        The plugin is to open the file entries `external`. The call may wait for the root.
+        """
+        unlinked.keep_mapped(directory, external)
+        rewrite.make_external(directory, external)
+        clocks = rewrite.free_processes(pids, directory)
         if mode == TransferMode.LATER:
-            pagers.add_following(directory, pid)
-        await asyncio.to_thread(unlinked.find_names, pid, directory)
-        await asyncio.to_thread(unlinked.add_inodes, pid, directory)
+            pagers.add_following(directory, pids[0])
+        unlinked.find_names(pids, directory)
+        unlinked.add_inodes(pids, directory)
         return clocks
 
-    def list_watches(self, directory: Path) -> list[int]:
-        """Return the descriptors of inotify."""
-        files = rewrite.list_files(directory)
+    def list_watches(self, pid: int, directory: Path) -> list[int]:
+        """Return a process's descriptors of inotify."""
+        files = rewrite.list_files(directory, pid)
         return [fd for fd, (_, kind) in files.items() if kind == rewrite.FileType.INOTIFY]
 
     def was_stopped(self, pid: int, directory: Path) -> bool:

@@ -9,13 +9,15 @@ import functools
 
 from ssi.node.base.waiting import wait_until
 from ssi.node.migration.criu.criu import CannotMove, Changed
-from ssi.node.migration.move.departure import Departure, Leaver
+from ssi.node.migration.move.departure import Departure
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.handover import Handover
 from ssi.node.migration.obstacles.obstacles import (
     LOOK_AGAIN_S,
     LOOKS,
 )
+from ssi.node.migration.tree import shape
+from ssi.node.process.insiders import Insiders
 from ssi.node.process.lifecycle.body import on_freeze
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.location import Locator
@@ -37,8 +39,7 @@ class Inspection:
 
     async def check_running(self, departure: Departure) -> None:
         """Look for obstacles to the move; raises CannotMove, ProcessLookupError."""
-        for pid in departure.pids:
-            await self._check_lasting(pid)
+        await self._check_lasting(departure.first.pid, is_tree=departure.is_tree)
         self._handover.check_parent(departure)
         for member in departure.members:
             self._handover.check_home(member)
@@ -49,22 +50,22 @@ class Inspection:
             # The ghost becomes the process through a set-user-ID root program.
             raise CannotMove("the process may get no new privileges, and so cannot come home")
 
-    async def _check_lasting(self, pid: int) -> None:
+    async def _check_lasting(self, pid: int, *, is_tree: bool) -> None:
         """Raise CannotMove if a process has an obstacle that does not pass."""
-        found = await self._obstacles.find(pid)
+        found = await self._obstacles.find(pid, is_tree=is_tree)
         lasting = set(found)
         if found:
             await self._wait_executed(pid)
         for _ in range(LOOKS - 1):
             if lasting:
                 await asyncio.sleep(LOOK_AGAIN_S)
-                found = await self._obstacles.find(pid)
+                found = await self._obstacles.find(pid, is_tree=is_tree)
                 # A running process may have a new child at each look: the frozen process decides.
                 lasting &= set(found)
         if lasting:
             raise CannotMove("; ".join(found), number=errno.EBUSY)
 
-    async def check_frozen(self, departure: Departure) -> None:
+    async def check_frozen(self, departure: Departure, inside: Insiders) -> None:
         """Find the facts on which the move rests, and hold the packets back; raises CannotMove.
 
         The process ran after the first inspection. A frozen process shares nothing new, so CRIU
@@ -75,35 +76,41 @@ class Inspection:
             for body in departure.bodies:
                 self._locator.bodies.apply(body, on_freeze)
             self._check_relatives(departure)
-        for member in departure.members:
-            await self._check_member(departure, member)
+        await self._check_members(departure, inside)
 
     def _check_relatives(self, departure: Departure) -> None:
-        """Raise CannotMove if the parent is arriving, or a descendant has relatives that stay."""
-        first, pids, kernel = departure.first, departure.pids, self._kernel
+        """Raise CannotMove if the parent is arriving, or a descendant cannot come along."""
+        first, kernel = departure.first, self._kernel
         # From now on the parent's arrival waits for this move (Arrivals._wait_children).
         if first.body and self._locator.transit_of(kernel.parent_of(first.pid)) & Transit.RESTORING:
             raise Changed("its parent is being moved already", number=errno.EALREADY)
-        for index, pid in enumerate(pids[1:], 1):
-            if kernel.parent_of(pid) not in pids[:index] or self._locator.only_holds_pid(pid):
-                raise CannotMove(f"process {pid} is not its descendant here", number=errno.EINVAL)
-            if others := set(kernel.list_children(pid)).difference(pids):
-                reason = f"the child {min(others)} of process {pid} would stay behind"
-                raise CannotMove(reason, number=errno.EBUSY)
+        for reason in shape.find_absent(first.pid, self._locator) if departure.is_tree else ():
+            raise Changed(reason, number=errno.EBUSY)
+        for body in departure.homecomers:
+            if body.now.known_as != body.now.pid:
+                reason = "has another PID than its ghost, and so cannot come home"
+                raise CannotMove(f"its descendant {body.now.pid} {reason}")
 
-    async def _check_member(self, departure: Departure, member: Leaver) -> None:
-        pid = member.pid
-        inspect = functools.partial(self._obstacles.find, pid, tracer=departure.dump.criu.pid)
-        if await inspect():
-            await self._wait_executed(pid)
-            if found := await inspect():
-                raise Changed("; ".join(found), number=errno.EBUSY)
-        member.shared = await asyncio.to_thread(self._criu.find_shared, pid)
+    async def _check_members(self, departure: Departure, inside: Insiders) -> None:
+        inspect = functools.partial(self._obstacles.find_among, tracer=departure.dump.criu.pid)
+        found = await inspect(inside)
+        if found and not departure.is_tree:
+            await self._wait_executed(inside.first)
+            departure.inside = inside = inside.look_again()
+            found = await inspect(inside)
+        if found:
+            raise Changed("; ".join(found), number=errno.EBUSY)
+
+        def find_shared() -> None:
+            for member in departure.members:
+                member.shared = self._criu.find_shared(member.pid, inside)
+
+        await asyncio.to_thread(find_shared)
         # Nothing would release the packets of a move that has ended during the inspection.
         if departure.dump.is_decided:
             raise CannotMove("the move has ended")
         try:
-            self._connections.hold(departure.move, pid)
+            self._connections.hold(departure.move, departure.pids)
         except OSError as error:
             raise Changed(f"its connections: {error}", number=errno.EAGAIN) from error
 

@@ -26,14 +26,10 @@ class Move(Inquiry, kind="move"):
     once: str
     whole: bool
     """The process waits on the target for all its memory, however large."""
-    descendants: Sequence[Pid] = ()
-    """The processes that move along or not at all, each after its parent."""
+    is_tree: bool = False
+    """The descendants move along, or no process does."""
     hops: Natural = 0
     """How often the request has been passed on. It may come back to a node that waits for it."""
-
-    @property
-    def pids(self) -> list[int]:
-        return [self.pid, *self.descendants]
 
 
 # -- to the target -------------------------------------------------------------------------------
@@ -50,7 +46,9 @@ class Arrive(Request[None], kind="arrive"):
     """The pages that belong to no file."""
     instructions: tuple[str, ...] = ()
     """Flags of the source's CPU."""
+    is_tree: bool = False
     descendants: Sequence[Pid] = ()
+    """As they are before the freeze."""
     ghost_pids: Sequence[tuple[Pid, Pid]] = ()
     """The PIDs of a body and of its ghost, where these differ."""
 

@@ -7,6 +7,7 @@ By then a ghost has become the process for good, and the failure would kill the 
 from __future__ import annotations
 
 import errno
+from collections.abc import Collection
 from pathlib import Path
 
 from ssi.node.base.processes import is_ending
@@ -26,13 +27,14 @@ def _check_limit(name: str, needed: int) -> None:
         raise CannotMove(f"the target's {name} is below {needed}", number=errno.EAGAIN)
 
 
-def check_room(pid: int, directory: Path) -> None:
+def check_room(pids: Collection[int], directory: Path) -> None:
     """Raise CannotMove if the threads or the mappings in these images do not fit here."""
     threads = list_threads(directory)
     for thread in threads:
-        if thread != pid and not is_ending(thread):
+        if thread not in pids and not is_ending(thread):
             raise CannotMove(f"the ID of its thread {thread} is taken there", number=errno.EEXIST)
     present = int(read_text("/proc/loadavg").split()[3].partition("/")[2])
     _check_limit("kernel.threads-max", present + len(threads) + SPARE_THREADS)
-    (memory,) = CriuImage(directory / f"mm-{pid}.img").entries
-    _check_limit("vm.max_map_count", len(memory.texts(_MAPPINGS)) + SPARE_MAPPINGS)
+    for pid in pids:
+        (memory,) = CriuImage(directory / f"mm-{pid}.img").entries
+        _check_limit("vm.max_map_count", len(memory.texts(_MAPPINGS)) + SPARE_MAPPINGS)

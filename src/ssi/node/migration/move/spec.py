@@ -73,3 +73,5 @@ class Spec(Record):
     """The process's own, and that of its reaped children."""
     ghost_pid: Natural = 0
     """The PID of the ghost, if `onnode` has started the process, which may have got another."""
+    is_last: bool = True
+    """No other member of the move follows."""

@@ -59,6 +59,9 @@ class InPlaceRestores:
             raise criu.CannotMove(reason, number=errno.EALREADY)
         stand_ins = self._locator.stand_ins
         children = [pid for pid in self._kernel.list_children(arrival.pid) if pid not in stand_ins]
+        if children and arrival.is_tree:
+            reason = f"process {children[0]} on node{self._locator.node} would become its child"
+            raise criu.CannotMove(reason, number=errno.EAGAIN)
         async with contextlib.AsyncExitStack() as stack:
             try:
                 await stack.enter_async_context(self._kernel.holding(children))
@@ -96,7 +99,7 @@ class InPlaceRestores:
             self._ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, spec.left)
             # A ghost that only holds the PID since this node's reboot has lost its descriptors.
             if not ghost.now.held:
-                _duplicate(stood, spec.files, ghost, stander)
+                _duplicate(stood, arrival.files, ghost, stander)
             arrival.give_up()
             if ghost.now.kind != GhostKind.GHOST:
                 arrival.first.body = self._bodies.expect_in_place(
@@ -154,7 +157,7 @@ class InPlaceRestores:
             arrival.take_back()
             return PluginAnswer(Verdict.STAND_IN, listener)
         arrival.take_back()
-        for file in arrival.spec.files:
+        for file in arrival.files:
             if file.relay and stood.has(file):
                 pass_descriptors(stood.kept[file.fd], passes=False)
         return make_ghost(ghost.now.node, stood.kept)

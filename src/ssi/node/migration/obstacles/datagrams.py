@@ -21,18 +21,17 @@ from collections.abc import Iterator
 
 from ssi.node.base.smallfiles import is_readable, read_record
 from ssi.node.migration.obstacles.sockets import ask_unix
-from ssi.node.process.descriptors import list_open
 from ssi.node.process.device import duplicated_socket
+from ssi.node.process.insiders import Insiders
 
 _SO_SNDBUFFORCE = 32
 _SO_PEEK_OFF = 42
 _SIZE_ONLY = socket.MSG_PEEK | socket.MSG_TRUNC | socket.MSG_DONTWAIT
 
 
-def find_obstacles(pid: int, *, is_frozen: bool) -> Iterator[str]:
+def find_obstacles(pid: int, inside: Insiders, *, is_frozen: bool) -> Iterator[str]:
     """Yield each socket of a process that may have an empty message; raises OSError."""
-    names = ((fd, name) for fd, name in list_open(pid) if name.startswith("socket:"))
-    fds = {int(name.removeprefix("socket:[").rstrip("]")): fd for fd, name in names}
+    fds = {inode: fd for inode, (holder, fd) in inside.sockets.items() if holder == pid}
     for inode, fd in fds.items():
         protocol = os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname")
         if protocol.rstrip(b"\0") != b"UNIX":
@@ -40,15 +39,17 @@ def find_obstacles(pid: int, *, is_frozen: bool) -> Iterator[str]:
         own = ask_unix(inode)
         if own.name and own.kind == socket.SOCK_DGRAM and _is_readable(pid, fd):
             yield f"descriptor {fd} is the Unix socket {own.name} with unread datagrams"
-        if (peer := own.peer) not in fds:
+        if own.peer not in inside.sockets:
             continue
-        is_shown = "empty_message" in read_record(f"/proc/{pid}/fdinfo/{fds[peer]}")
-        if is_shown or (is_frozen and _has_sent_empty(pid, fd, fds[peer])):
-            yield f"descriptor {fds[peer]} is a Unix socket with an unread empty message"
+        other, theirs = peer = inside.sockets[own.peer]
+        is_shown = "empty_message" in read_record(f"/proc/{other}/fdinfo/{theirs}")
+        if is_shown or (is_frozen and _has_sent_empty(pid, fd, peer)):
+            whose = "" if other == pid else f" of process {other}"
+            yield f"descriptor {theirs}{whose} is a Unix socket with an unread empty message"
 
 
-def _has_sent_empty(pid: int, fd: int, peer: int) -> bool:
-    with duplicated_socket(pid, fd) as sender, duplicated_socket(pid, peer) as receiver:
+def _has_sent_empty(pid: int, fd: int, peer: tuple[int, int]) -> bool:
+    with duplicated_socket(pid, fd) as sender, duplicated_socket(*peer) as receiver:
         charge = _read_charge(sender) if sender.type != socket.SOCK_STREAM else 0
         return charge > 0 and charge > _measure_charge(_list_sizes(receiver))
 

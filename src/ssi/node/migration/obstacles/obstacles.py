@@ -20,7 +20,7 @@ import socket
 import stat
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from ssi.node.base import features, marks
@@ -43,15 +43,17 @@ from ssi.node.migration.obstacles import (
     threads,
     unsupported,
 )
+from ssi.node.migration.tree import servers, shape, terminals
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.devfs.inodes import DIRECTORY
 from ssi.node.objects.mount import CONTROL
 from ssi.node.process.confinement import Usual, find_confinements, find_usual
-from ssi.node.process.descriptors import SHARED_MEMORY, find_sharers, is_on_root, list_open
+from ssi.node.process.descriptors import SHARED_MEMORY, is_on_root, list_open
 from ssi.node.process.device import duplicated_socket
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.holding import find_stop
 from ssi.node.process.inquiries import Inquiry, Reply
+from ssi.node.process.insiders import Insiders
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.location import Locator
@@ -100,6 +102,7 @@ class ListObstacles(Inquiry, kind="obstacles"):
     WAITS_OUT = Transit.NEW
 
     caller: Caller
+    is_tree: bool = False
 
 
 class Obstacles:
@@ -113,46 +116,71 @@ class Obstacles:
         self._connections = connections
         ics.serve(ListObstacles.answered_by(foreign.pass_on(self._answer)))
 
-    async def ask(self, pid: int, caller: Caller) -> Sequence[str]:
+    async def ask(self, pid: int, caller: Caller, *, is_tree: bool = False) -> Sequence[str]:
         """Return the obstacles of a process on any node; raises CannotMove if the inquiry fails."""
-        return (await ask_about(self._foreign, ListObstacles(pid, caller))).obstacles
+        return (await ask_about(self._foreign, ListObstacles(pid, caller, is_tree))).obstacles
 
     async def _answer(self, request: ListObstacles) -> Reply:
         check_right(request.pid, request.caller)
-        return Reply(obstacles=await self.find(request.pid))
+        return Reply(obstacles=await self.find(request.pid, is_tree=request.is_tree))
 
-    async def find(self, pid: int, *, to_leave: bool = True, tracer: int = 0) -> list[str]:
-        """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove.
+    async def find(self, pid: int, *, is_tree: bool = False) -> list[str]:
+        """Return the obstacles to the move of a local process, or of its family."""
+        return await self.find_among(Insiders(pid, is_tree=is_tree))
 
-        `to_leave` is false for a process that is only to be saved. `tracer` is the CRIU that
-        has frozen the process.
+    async def find_among(
+        self, inside: Insiders, *, to_leave: bool = True, tracer: int = 0
+    ) -> list[str]:
+        """Return the obstacles of local processes; raises ProcessLookupError, or CannotMove.
+
+        `to_leave` is false for processes that are only to be saved. `tracer` is the CRIU that has
+        frozen them.
         """
-        body = self._locator.bodies.find(pid)
-        pinned = []
-        if to_leave and (command := BY_ONNODE if body and body.now.pinned else find_pin(pid)):
-            pinned.append(f"the process is pinned ({command})")
-        if to_leave and (obstacle := marks.find_obstacle(pid)):
-            pinned.append(obstacle)
-        if to_leave and body is None and pid >= RANGE and (lost := find_lost(pid)):
-            pinned.append(f"the process has dropped {lost}, and so could not come home")
-        if not tracer and (found := await threads.find_obstacles(pid)):
-            return pinned + found
-        look = functools.partial(self._inspect, pid, tracer, to_leave=to_leave)
-        found = pinned + await _run_unless_blocked(look)
+        pid, found = inside.first, []
+        if inside.is_tree and (absent := list(shape.find_absent(pid, self._locator))):
+            return absent[:MOST]
+        for member in inside.pids:
+            try:
+                its = await self._find_own(member, inside, tracer, to_leave=to_leave)
+            except ProcessLookupError:
+                if member == pid:
+                    raise
+            else:
+                found += [
+                    one if member == pid else f"its descendant {member}: {one}" for one in its
+                ]
         if len(found) > MOST:
             found[MOST:] = [f"{len(found) - MOST} more like these"]
         return found
 
-    def _inspect(self, pid: int, tracer: int, *, to_leave: bool) -> list[str]:
+    async def _find_own(
+        self, pid: int, inside: Insiders, tracer: int, *, to_leave: bool
+    ) -> list[str]:
+        pinned = list(self._find_pins(pid)) if to_leave else []
+        if not tracer and (found := await threads.find_obstacles(pid)):
+            return pinned + found
+        look = functools.partial(self._inspect, pid, inside, tracer, to_leave=to_leave)
+        return pinned + await _run_unless_blocked(look)
+
+    def _find_pins(self, pid: int) -> Iterator[str]:
+        body = self._locator.bodies.find(pid)
+        if command := BY_ONNODE if body and body.now.pinned else find_pin(pid):
+            yield f"the process is pinned ({command})"
+        if obstacle := marks.find_obstacle(pid):
+            yield obstacle
+        if body is None and pid >= RANGE and (lost := find_lost(pid)):
+            yield f"the process has dropped {lost}, and so could not come home"
+
+    def _inspect(self, pid: int, inside: Insiders, tracer: int, *, to_leave: bool) -> list[str]:
         if pid < RANGE or has_flag(pid, _PF_KTHREAD):
             return [f"the process belongs to node{self._locator.node} alone"]
         usual = find_usual(self._locator.stand_ins.visitors, tracer)
         if not to_leave:
-            return list_obstacles(pid, usual, to_leave=False)
-        return list_obstacles(pid, usual, self._find_ties)
+            return list_obstacles(pid, usual, inside=inside, to_leave=False)
+        return list_obstacles(pid, usual, self._find_ties, inside=inside)
 
-    def _find_ties(self, pid: int) -> list[str]:
-        found = list(self._connections.find_obstacles(pid))
+    def _find_ties(self, pid: int, inside: Insiders) -> list[str]:
+        found = list(self._connections.find_obstacles(pid, inside))
         for fd, target in () if features.FIFOS else list_open(pid):
             if target.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo():
                 found.append(f"descriptor {fd} is a FIFO, and this kernel lacks the feature fifos")
@@ -160,7 +188,7 @@ class Obstacles:
             # A parent keeps a placeholder, which ends with the process.
             found += (
                 f"process {other} has a pidfd that could report the move as an end"
-                for other in find_watchers(pid)
+                for other in find_watchers(pid, inside)
                 if other != parent_of(pid) and not _is_pager(other)
             )
         return found
@@ -228,30 +256,36 @@ def find_lost(pid: int) -> str:
 def list_obstacles(
     pid: int,
     usual: Usual,
-    find_more: Callable[[int], Iterable[str]] = lambda _: (),
+    find_more: Callable[[int, Insiders], Iterable[str]] = lambda *_: (),
     *,
+    inside: Insiders | None = None,
     to_leave: bool = True,
 ) -> list[str]:
     """Return the obstacles of local process `pid`; raises ProcessLookupError."""
+    inside = inside or Insiders(pid)
     for _ in range(MAX_INSPECTIONS):
         try:
-            return [*_inspect(pid, usual, to_leave=to_leave), *find_more(pid)]
+            return [*_inspect(pid, usual, inside, to_leave=to_leave), *find_more(pid, inside)]
         except OSError as error:
             if error.errno not in _CHANGED and not isinstance(error, ProcessLookupError):
                 raise
-            if is_ending(pid):
+            inside = inside.look_again()
+            if is_ending(pid) or pid not in inside.pids:
                 raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from error
     return ["the open files of the process change all the time"]
 
 
-def _inspect(pid: int, usual: Usual, *, to_leave: bool) -> list[str]:
+def _inspect(pid: int, usual: Usual, inside: Insiders, *, to_leave: bool) -> list[str]:
     found = [*find_confinements(pid, usual), *_find_states(pid, usual)]
     if _inode(f"/proc/{pid}/ns/mnt") in usual.namespaces["mnt"] and _root_of(pid) == "/":
         # Otherwise the paths of the process mean other files to ssid.
-        found += [*_find_directory(pid), *_find_descriptors(pid, to_leave=to_leave)]
+        found += [*_find_directory(pid), *_find_descriptors(pid, inside, to_leave=to_leave)]
         found += [*_find_mappings(pid), *links.find_obstacles(pid)]
-    found += [*unsupported.find_obstacles(pid), *sharing.find_obstacles(pid)]
-    found += datagrams.find_obstacles(pid, is_frozen=bool(usual.tracer))
+    found += [*unsupported.find_obstacles(pid, inside), *sharing.find_obstacles(pid, inside)]
+    found += datagrams.find_obstacles(pid, inside, is_frozen=bool(usual.tracer))
+    if inside.is_tree:
+        found += [*shape.find_obstacles(pid, inside), *terminals.find_obstacles(pid, inside)]
+        found += servers.find_obstacles(pid, inside, to_leave=to_leave)
     return list(dict.fromkeys(found))
 
 
@@ -339,19 +373,18 @@ def _find_traced(pid: int) -> Iterator[int]:
                 yield other
 
 
-def _find_descriptors(pid: int, *, to_leave: bool) -> Iterator[str]:
-    targets = dict(list_open(pid))
-    own = {_number(target) for target in targets.values() if target.startswith("socket:")}
+def _find_descriptors(pid: int, inside: Insiders, *, to_leave: bool) -> Iterator[str]:
+    targets, own = dict(inside.opened[pid]), inside.sockets
     ends: dict[int, sockets.UnixSocketInfo] = {}
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
-            if what := _describe(Path(f"/proc/{pid}/fd/{fd}"), target, own, to_leave=to_leave):
+            if what := _describe(Path(f"/proc/{pid}/fd/{fd}"), target, inside, to_leave=to_leave):
                 yield f"descriptor {fd} is {what}"
             elif to_leave and target.startswith("socket:"):
                 ends[fd] = sockets.ask_unix(_number(target))
     connected = {fd: end for fd, end in ends.items() if end.peer or end.is_half(own)}
-    yield from _find_in_pairs(pid, connected, own)
-    yield from locks.find_obstacles(pid)
+    yield from _find_in_pairs(pid, connected, inside)
+    yield from locks.find_obstacles(pid, inside)
 
 
 def _number(target: str) -> int:
@@ -359,16 +392,16 @@ def _number(target: str) -> int:
 
 
 def _find_in_pairs(
-    pid: int, ends: Mapping[int, sockets.UnixSocketInfo], own: set[int]
+    pid: int, ends: Mapping[int, sockets.UnixSocketInfo], inside: Insiders
 ) -> Iterator[str]:
     """Yield the obstacles among a leaving process's ends of socket pairs, given by descriptor."""
-    for fd, others in find_sharers(pid, ends).items():
+    for fd, others in inside.find_sharers(pid, ends).items():
         # The socket's data would go to the moved process, even if another process waits to read.
         if users := sorted({other for other, _ in others}):
             more = f" and {len(users) - 1} more have" if len(users) > 1 else " has"
             yield f"descriptor {fd} is a Unix socket that process {users[0]}{more} as well"
     for fd, end in ends.items():
-        if not end.is_half(own):
+        if not end.is_half(inside.sockets):
             continue
         if not _SENT_NONE.search(read_record(f"/proc/{pid}/fdinfo/{fd}")):
             yield f"descriptor {fd} is a Unix socket with descriptors that are not received yet"
@@ -378,15 +411,15 @@ def _find_in_pairs(
             yield f"descriptor {fd} is a Unix socket that receives credentials (SO_PASSCRED)"
 
 
-def _describe(path: Path, target: str, own: Collection[int], *, to_leave: bool) -> str:
+def _describe(path: Path, target: str, inside: Insiders, *, to_leave: bool) -> str:
     if target.startswith("socket:"):
-        return sockets.find_obstacle(path, _number(target), own, to_leave=to_leave)
+        return sockets.find_obstacle(path, _number(target), inside, to_leave=to_leave)
     if target.startswith(("anon_inode:", "pidfd:")):
         kind = target.removeprefix("anon_inode:").strip("[]").partition(":")[0]
         return "" if kind in KNOWN else f"a descriptor of {kind}"
     # Skip ssid's own files: a process that reads its own cantmove has that file open, and would
     # read nothing.
-    if target.startswith(("pipe:", OURS)):
+    if target.startswith(("pipe:", OURS)) or (inside.is_tree and target in terminals.MASTERS):
         return ""
     status = path.stat()
     is_device = stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode)

@@ -20,6 +20,7 @@ from pathlib import Path
 from ssi.node.base.smallfiles import read_bytes
 from ssi.node.base.surviving import surviving
 from ssi.node.process.descriptors import KCMP_FILE, OpenFiles, compare, list_open, list_others
+from ssi.node.process.insiders import Insiders
 from ssi.node.process.jobcontrol import parent_of
 
 SETTLE_S = 0.1
@@ -46,15 +47,15 @@ _TABLES = {
 }
 
 
-def find_obstacles(pid: int) -> Iterator[str]:
+def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
     """Yield each object that local process `pid` shares, and the other processes."""
-    first = {other for _, other in _inspect(pid)}
+    first = {other for _, other in _inspect(pid, inside)}
     if not first:
         return
     # Look again shortly: a child that executes another program at once stops sharing.
     time.sleep(SETTLE_S)
     users: dict[str, set[int]] = {}
-    for words, other in _inspect(pid):
+    for words, other in _inspect(pid, inside.look_again()):
         if other in first or _is_stranger(other, pid):
             users.setdefault(words, set()).add(other)
     for words, others in users.items():
@@ -75,12 +76,12 @@ def _is_stranger(other: int, pid: int) -> bool:
     return parent_of(other) not in {0, pid}
 
 
-def _inspect(pid: int) -> Iterator[tuple[str, int]]:
+def _inspect(pid: int, inside: Insiders) -> Iterator[tuple[str, int]]:
     """Yield each shared object in words, with a process that has the object too."""
     counters = {fd: _kind_of(name) for fd, name in list_open(pid) if _kind_of(name) in COUNTERS}
     ordered = OpenFiles(pid, counters)
     memory = dict(_list_memory(pid))
-    for other in list_others(pid):
+    for other in inside.outsiders if inside.is_tree else list_others(pid):
         same = next((kind for kind in _TABLES if compare(pid, other, kind) == 0), None)
         if same:
             yield _TABLES[same], other

@@ -15,6 +15,7 @@ from ssi.node.base.processes import list_pids
 from ssi.node.base.smallfiles import read_text
 from ssi.node.objects.unix.bound import TCP_LISTEN, list_reports
 from ssi.node.process.descriptors import list_open
+from ssi.node.process.insiders import Insiders
 
 NETWORK = Path("/proc/net")
 """The tables of this daemon's network name space, which is the userland's."""
@@ -33,17 +34,17 @@ _NUMBER = struct.Struct("=I")
 _TABLES = {"TCP": "tcp", "TCPv6": "tcp6", "UDP": "udp", "UDPv6": "udp6"}
 
 
-def find_obstacle(path: Path, inode: int, own: Collection[int], *, to_leave: bool) -> str:
+def find_obstacle(path: Path, inode: int, inside: Insiders, *, to_leave: bool) -> str:
     """Return why the socket with `inode`, which `path` leads to, cannot come along; or "".
 
-    `own` are the process's sockets; `to_leave` is false for a save. Raises OSError.
+    `to_leave` is false for a save. Raises OSError.
     """
     protocol = os.getxattr(path, "system.sockprotoname").rstrip(b"\0").decode()
     if protocol in _TABLES:
         # ssi.node.objects.connections finds the obstacles of a process that leaves.
         return "" if to_leave else _describe_inet(protocol, inode)
     if protocol.startswith("UNIX"):
-        return _describe_unix(inode, own, to_leave=to_leave)
+        return _describe_unix(inode, inside, to_leave=to_leave)
     return f"a {protocol.lower()} socket"
 
 
@@ -62,19 +63,27 @@ def _describe_inet(protocol: str, inode: int) -> str:
     return ""  # neither bound nor connected
 
 
-def _describe_unix(inode: int, own: Collection[int], *, to_leave: bool) -> str:
-    socket_ = ask_unix(inode)
+def _describe_unix(inode: int, inside: Insiders, *, to_leave: bool) -> str:
+    socket_, own = ask_unix(inode), inside.sockets
     if socket_.state == TCP_LISTEN:
-        return "a Unix socket that listens"
+        return "" if inside.is_tree else "a Unix socket that listens"
     is_server = socket_.name and socket_.kind == socket.SOCK_DGRAM
     if to_leave and is_server and (clients := find_clients(inode) - set(own)):
         return f"a Unix socket to which {name_owner(clients)} is connected by {socket_.name}"
     if not socket_.is_half(own):
         return ""
+    return _describe_half(socket_, inside, to_leave=to_leave)
+
+
+def _describe_half(socket_: UnixSocketInfo, inside: Insiders, *, to_leave: bool) -> str:
+    name = socket_.name or ask_unix(socket_.peer).name
+    if inside.is_tree and socket_.peer and (name or not to_leave):
+        what = f"the Unix socket {name}" if name else "a Unix socket"
+        return f"{what}, connected to {name_owner([socket_.peer])}"
     if not to_leave:
         # If the other end is gone, only the way in which the socket reports that is lost.
         return "a Unix socket to another process" if socket_.peer or socket_.unread else ""
-    if name := socket_.name or ask_unix(socket_.peer).name:
+    if name:
         return f"a Unix socket connected by the name {name}"
     return ""
 

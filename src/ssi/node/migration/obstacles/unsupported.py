@@ -19,8 +19,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ssi.node.base.smallfiles import closing_fd, read_text
-from ssi.node.process.descriptors import OpenFiles, compare, find_sharers, flags_of, list_open
+from ssi.node.process.descriptors import OpenFiles, compare, flags_of
 from ssi.node.process.device import duplicated, duplicated_socket
+from ssi.node.process.insiders import Insiders
 from ssi.node.userland.root import SYSROOT
 from ssi.node.userland.rootfiles import open_handle
 
@@ -42,9 +43,9 @@ _END = re.compile(r"^[0-9a-f]+-([0-9a-f]+) ", re.MULTILINE)
 _KERNELS = 1 << 47
 
 
-def find_obstacles(pid: int) -> Iterator[str]:
+def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
     """Yield such obstacles of a local process; raises FileNotFoundError."""
-    targets = dict(list_open(pid))
+    targets = dict(inside.opened[pid])
     ordered = OpenFiles(pid, targets)
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
@@ -54,7 +55,7 @@ def find_obstacles(pid: int) -> Iterator[str]:
                 yield from _find_in_epoll(pid, fd, ordered)
             elif target.startswith("socket:") and _is_corked(pid, fd):
                 yield f"descriptor {fd} is a UDP socket with UDP_CORK set"
-    yield from _find_in_flight(pid, targets)
+    yield from _find_in_flight(pid, targets, inside)
     if _has_guarded_pages(pid):
         yield "the process has guarded pages (MADV_GUARD_INSTALL)"
 
@@ -115,7 +116,7 @@ def _find_in_epoll(pid: int, fd: int, ordered: OpenFiles) -> Iterator[str]:
             )
 
 
-def _find_in_flight(pid: int, targets: Mapping[int, str]) -> Iterator[str]:
+def _find_in_flight(pid: int, targets: Mapping[int, str], inside: Insiders) -> Iterator[str]:
     """Tell of pipes of which one end has been sent by a socket, and not been received."""
     sockets = [fd for fd, target in targets.items() if target.startswith("socket:")]
     if not any(_IN_FLIGHT.search(_read_info(pid, fd)) for fd in sockets):
@@ -125,7 +126,7 @@ def _find_in_flight(pid: int, targets: Mapping[int, str]) -> Iterator[str]:
         if target.startswith("pipe:"):
             ends.setdefault(target, {})[flags_of(pid, fd) & os.O_ACCMODE] = fd
     alone = [fd for found in ends.values() if len(found) == 1 for fd in found.values()]
-    for fd, others in find_sharers(pid, alone).items():
+    for fd, others in inside.find_sharers(pid, alone).items():
         if not others:
             yield f"descriptor {fd} is a pipe whose other end is in a socket, not received yet"
 

@@ -48,7 +48,7 @@ from ssi.node.objects.connections.moving import NONE, Moving
 from ssi.node.objects.connections.packets import Packets
 from ssi.node.objects.connections.routing import HELD, HERE, LOST, mark_of, node_of
 from ssi.node.objects.connections.rules import Map, name_port
-from ssi.node.process.descriptors import find_sharers
+from ssi.node.process.insiders import Insiders
 
 logger = logging.getLogger(__name__)
 
@@ -129,13 +129,13 @@ class Connections:
 
     # -- the sockets of a process ----------------------------------------------------------------
 
-    def find_obstacles(self, pid: int) -> Iterator[str]:
+    def find_obstacles(self, pid: int, inside: Insiders) -> Iterator[str]:
         """Yield the sockets that keep a process on this node; raises OSError."""
         its = sockets.list_of(pid)
         for fd, one in its.items():
             if what := self._describe_obstacle(one):
                 yield f"descriptor {fd} is {what}"
-        for fd, others in find_sharers(pid, its).items():
+        for fd, others in inside.find_sharers(pid, its).items():
             if users := sorted({other for other, _ in others}):
                 name = its[fd].protocol.upper()
                 more = f" and {len(users) - 1} more have" if len(users) > 1 else " has"
@@ -192,29 +192,29 @@ class Connections:
 
     # -- on the source ---------------------------------------------------------------------------
 
-    async def close(self, move: str, pid: int) -> int:
+    async def close(self, move: str, pids: Sequence[int]) -> int:
         """Hold back new connections to a process; return the number not accepted in time."""
-        its = sockets.list_of(pid).values()
+        its = sockets.list_of_all(pids)
         ports = sorted({one.port for one in its if one.listens})
         if not ports:
             return 0
         # Of two sources at once, each could take the other for the node that listens from now on.
         await self._arrivals.wait()
-        Moving(ports=ports, pid=pid).save(move)
+        Moving(ports=ports, pids=pids).save(move)
         # Clients of localhost wait in their kernels: a held SYN would be for the wrong node.
         await self.report_ports()
         async with self._opening:
             self._change({Map.BEGINNING: _mark_ports(ports, HELD)})
 
         def count() -> int:
-            return _count_waiting(pid, ports, Protocol.TCP)
+            return _count_waiting(pids, ports, Protocol.TCP)
 
         async def recount() -> int:
             if count():  # a held reset may end a handshake
                 await self._buffer.release()
             return count()
 
-        await wait_until(lambda: not _count_waiting(pid, ports, *Protocol), timeout_s=READ_S)
+        await wait_until(lambda: not _count_waiting(pids, ports, *Protocol), timeout_s=READ_S)
         before = math.inf
         # A busy server gets more time for as long as its queue shrinks.
         while 0 < (waiting := await recount()) < before:
@@ -222,22 +222,22 @@ class Connections:
             before = waiting
         return waiting
 
-    def hold(self, move: str, pid: int) -> None:
+    def hold(self, move: str, pids: Sequence[int]) -> None:
         """Hold the packets to and from a frozen process; raises OSError.
 
         If the process ends now, its peers may learn of the end only if no other node has the
         process.
         """
-        its = sockets.list_of(pid).values()
+        its = sockets.list_of_all(pids)
         ports = sorted({one.port for one in its if one.listens})
         if ports != list(self.list_of(move).ports):
             raise OSError(errno.EAGAIN, "the process has just opened or closed a port")
-        if _count_waiting(pid, ports, Protocol.TCP):
+        if _count_waiting(pids, ports, Protocol.TCP):
             raise OSError(errno.EAGAIN, "the process has not accepted some of them yet")
         connections = list(self._connect(its))
         askers = [Connection(*one.ends, one.protocol, 0) for one in its if self._follows_table(one)]
         if connections or ports or askers:
-            Moving(connections, ports, pid, askers=askers).save(move)
+            Moving(connections, ports, pids, askers=askers).save(move)
         self._hold_packets(connections)
 
     def list_of(self, move: str) -> Moving:
@@ -283,7 +283,8 @@ class Connections:
         if its is None:
             return
         try:
-            sockets.resume(its.pid)
+            for pid in its.pids:
+                sockets.resume(pid)
             self._change({Map.BEGINNING: _mark_ports(its.ports, None)})
             self._open(its)
         finally:
@@ -478,13 +479,11 @@ def _mark_ports(ports: Collection[Port], mark: int | None) -> dict[bytes, int | 
     return {name_port(NUMBERS[port.protocol], port.number): mark for port in ports}
 
 
-def _count_waiting(pid: int, ports: Collection[Port], *protocols: Protocol) -> int:
+def _count_waiting(pids: Sequence[int], ports: Collection[Port], *protocols: Protocol) -> int:
     """Count the connections and data on a process's ports that are not accepted or read yet."""
     if not ports:
         return 0
     beginning = sum(one.begins and one.port in ports for _, one in sockets.list_all())
     return beginning + sum(
-        one.unread
-        for one in sockets.list_of(pid).values()
-        if one.listens and one.protocol in protocols
+        one.unread for one in sockets.list_of_all(pids) if one.listens and one.protocol in protocols
     )

@@ -21,7 +21,7 @@ class Moving(Record):
 
     connections: Sequence[Connection] = ()
     ports: Sequence[Port] = ()
-    pid: Natural = 0
+    pids: Sequence[Natural] = ()
     source: Natural = 0
     """The source of the move; 0: the process leaves this node."""
     askers: Sequence[Connection] = ()

@@ -7,7 +7,7 @@ import contextlib
 import errno
 import socket
 import struct
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from ssi.common.wire import Value
 from ssi.node.base.netlink import Netlink
@@ -115,6 +115,12 @@ def list_of(pid: int) -> dict[int, Socket]:
         if target.startswith("socket:")
     }
     return {fds[inode]: one for inode, one in list_all() if inode in fds} if fds else {}
+
+
+def list_of_all(pids: Iterable[int]) -> list[Socket]:
+    """Return the sockets of several processes, each socket once; raises OSError."""
+    names = {name for pid in pids for _, name in list_open(pid) if name.startswith("socket:")}
+    return [one for inode, one in list_all() if f"socket:[{inode}]" in names] if names else []
 
 
 def resume(pid: int) -> None:

@@ -333,6 +333,11 @@ def on_start(body: Body, pid: int) -> Body:
     return replace(body, pid=pid)
 
 
+def on_forked(body: Body, pid: int, start_time: int) -> Body:
+    """CRIU has forked the body below its real parent, so no launcher reports its end."""
+    return replace(body, pid=pid, start_time=start_time).do(Do.WATCH)
+
+
 def on_begin(body: Body, start_time: int) -> Body:
     """The body runs."""
     return replace(body, phase=BodyPhase.HERE, start_time=start_time)

@@ -86,7 +86,7 @@ def test_what_was_written_is_read(tmp_path: Path, piece: int) -> None:
 
 SPOILED: list[tuple[Callable[[bytes], bytes], str]] = [
     (lambda data: data.replace(b'"pid":100000', b'"pid":100002'), "not written by this cluster"),
-    (lambda data: data.replace(b"checkpoint 1", b"checkpoint 2"), "another version"),
+    (lambda data: data.replace(b"checkpoint 1", b"checkpoint 3"), "another version"),
     (lambda data: data[:-1] + b"x", "changed since"),
     (lambda data: data[:-1], "its end is missing"),
     (lambda data: data[: data.rindex(b"}\n") + 20], "not whole"),
@@ -252,9 +252,10 @@ def test_each_standard_descriptor_gets_its_own_entry(tmp_path: Path) -> None:
             for fd, entry in numbers.items()
         ),
     )
-    assert rewrite.free_terminals(tmp_path, [0, 1, 2, 5]) == [(3, 0), (5, 1), (6, 2)]
+    put(tmp_path / "ids-7.img", message(_2=2))
+    assert rewrite.free_terminals(tmp_path, {7: [0, 1, 2, 5]}) == [(3, 0), (5, 1), (6, 2)]
     external = FileType.EXTERNAL
-    assert list_files(tmp_path) == {
+    assert list_files(tmp_path, 7) == {
         0: (3, external),
         1: (5, external),
         2: (6, external),

@@ -32,6 +32,11 @@ def read(path: Path) -> list[bytes]:
     return [entry.dump() for entry in CriuImage(path).entries]
 
 
+def list_files(directory):
+    write(directory / "ids-7.img", message(_2=2))
+    return rewrite.list_files(directory, 7)
+
+
 def core() -> Fields:
     return message(_1=1, _3=message(_1=1, _11=2, _12=0), _5=message(_1=7, _11=2))
 
@@ -43,7 +48,7 @@ def test_files_are_found_by_descriptor(tmp_path: Path) -> None:
         message(_1=5, _2=0, _3=FileType.TTY, _4=1),
         message(_1=6, _2=0, _3=FileType.REGULAR, _4=7),
     )
-    assert rewrite.list_files(tmp_path) == {
+    assert list_files(tmp_path) == {
         0: (5, FileType.TTY),
         1: (5, FileType.TTY),
         7: (6, FileType.REGULAR),
@@ -72,7 +77,7 @@ def test_files_that_stay_are_the_plugins(tmp_path: Path) -> None:
         assert files[number].number(1) == FileType.EXTERNAL
         assert not files[number].has(details)
         assert files[number].text(15) == message(_1=number, _5=owner).dump()
-    kinds = {fd: kind for fd, (_, kind) in rewrite.list_files(tmp_path).items()}
+    kinds = {fd: kind for fd, (_, kind) in list_files(tmp_path).items()}
     assert kinds == {9: FileType.REGULAR, 1: FileType.EXTERNAL, 0: FileType.EXTERNAL}
     assert not (tmp_path / "tty-info.img").exists()
 
@@ -90,7 +95,7 @@ def test_half_a_pair_is_the_plugins_and_the_other_half_nobodys(tmp_path: Path) -
     assert files[3].dump() == whole.dump()
     assert files[2].number(1) == FileType.EXTERNAL
     assert files[2].text(15) == message(_1=2, _5=owner).dump()
-    assert rewrite.list_files(tmp_path) == {5: (2, FileType.EXTERNAL)}
+    assert list_files(tmp_path) == {5: (2, FileType.EXTERNAL)}
 
 
 def test_the_filter_stays_behind(tmp_path: Path) -> None:

@@ -72,7 +72,8 @@ def test_files_are_found_by_another_name_or_their_handle(tmp_path: Path, images:
             {1: 3, 2: 0, 3: 2},
         )
         with standing(pass_fds=list(fds)) as process:
-            unlinked.find_names(process.pid, images)
+            write(images / f"ids-{process.pid}.img", {2: 2})
+            unlinked.find_names([process.pid], images)
     assert names(images) == {
         1: str(tmp_path / "other"),
         2: f"/.ssi-handle:{handle}",

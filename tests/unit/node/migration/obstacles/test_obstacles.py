@@ -21,6 +21,7 @@ from ssi.node.migration.obstacles.obstacles import check_right, list_obstacles
 from ssi.node.process import descriptors
 from ssi.node.process.confinement import NAMESPACES, Usual
 from ssi.node.process.holding import find_stop
+from ssi.node.process.insiders import Insiders
 from ssi.testing import wait_until
 
 HEAD = "import ctypes, os, select, signal, socket, sys, mmap\n"
@@ -276,9 +277,9 @@ def test_a_child_that_has_just_been_forked_does_not_count(monkeypatch):
             print(end="x", file=process.stdin, flush=True)
             assert process.stdout.readline() == "ready\n"
 
-        assert list(sharing.find_obstacles(process.pid))
+        assert list(sharing.find_obstacles(process.pid, Insiders(process.pid)))
         monkeypatch.setattr(sharing.time, "sleep", replace_child)
-        assert not list(sharing.find_obstacles(process.pid))
+        assert not list(sharing.find_obstacles(process.pid, Insiders(process.pid)))
 
 
 def test_who_stopped_a_process() -> None:

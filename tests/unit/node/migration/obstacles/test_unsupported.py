@@ -10,10 +10,11 @@ import socket
 from pathlib import Path
 
 from ssi.node.migration.obstacles import unsupported
+from ssi.node.process.insiders import Insiders
 
 
 def find() -> list[str]:
-    return list(unsupported.find_obstacles(os.getpid()))
+    return list(unsupported.find_obstacles(os.getpid(), Insiders(os.getpid())))
 
 
 def test_news_of_watched_files(tmp_path: Path) -> None:

@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A saved family's deleted files, such as the semaphores of a pool. A restart gets copies."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import stat
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from ssi.common.errors import ProtocolError
+from ssi.common.wire import Natural, Record
+from ssi.node.base.caller import Uid, read_caller
+from ssi.node.migration.criu.images import edit
+from ssi.node.migration.criu.rewrite import NAME, REGULAR
+from ssi.node.migration.files import unlinked
+from ssi.node.userland.root import SYSROOT
+from ssi.node.userland.rootfiles import identify
+
+LARGEST = 64 << 20
+"""The images are in memory."""
+
+
+class NamelessFile(Record):
+    handle: str
+    mode: Natural
+    uid: Uid
+    gid: Uid
+
+    def __post_init__(self) -> None:
+        if not self.handle.isalnum():
+            raise ProtocolError(f"a file handle {self.handle!r:.60}")
+
+    @property
+    def image(self) -> str:
+        return f"nameless-{self.handle}.img"
+
+
+def _is_nameless(status: os.stat_result) -> bool:
+    is_deleted = stat.S_ISREG(status.st_mode) and not status.st_nlink
+    return is_deleted and status.st_dev == SYSROOT.stat().st_dev
+
+
+def can_save(pid: int, status: os.stat_result) -> bool:
+    """Return whether a deleted file is small enough, and its process's user may read it."""
+    is_own = read_caller(pid).uids[1] in {0, status.st_uid}
+    return _is_nameless(status) and is_own and status.st_size <= LARGEST
+
+
+def _find_handle(link: str) -> str:
+    return identify(link).partition(":")[2]
+
+
+def save(pids: Sequence[int], directory: Path) -> list[NamelessFile]:
+    """Copy the deleted files of a held family to its images; raises OSError."""
+    found = {}
+    for link in unlinked.list_links(pids, directory).values():
+        if (
+            _is_nameless(status := Path(link).stat())
+            and (handle := _find_handle(link)) not in found
+        ):
+            found[handle] = NamelessFile(
+                handle, status.st_mode & 0o777, status.st_uid, status.st_gid
+            )
+            shutil.copyfile(link, directory / found[handle].image)
+    return list(found.values())
+
+
+def make(files: Iterable[NamelessFile], directory: Path, opened: contextlib.ExitStack) -> None:
+    """Make the copies, which last while `opened` does, and name them in the images."""
+    names = {}
+    for one in files:
+        fd = os.open(SYSROOT, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC)
+        copy = opened.enter_context(os.fdopen(fd, "wb"))
+        os.fchown(fd, one.uid, one.gid)
+        os.fchmod(fd, one.mode)
+        with (directory / one.image).open("rb") as saved:
+            shutil.copyfileobj(saved, copy)
+        copy.flush()
+        handles = one.handle, _find_handle(f"/proc/self/fd/{fd}")
+        old, fresh = (f"{unlinked.BY_HANDLE}{handle}".encode() for handle in handles)
+        names[old] = fresh
+    for entry in edit(directory, "files.img") if names else ():
+        for file in entry.inner(REGULAR):
+            file.set(NAME, names.get(file.text(NAME), file.text(NAME)))

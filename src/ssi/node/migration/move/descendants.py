@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The PIDs of an arriving family's descendants, which CRIU forks and which replace no process.
+
+So their ghosts here have to go. Only members wait for a descendant, and so no parent notices. If
+the move fails, the descendants get held ghosts, as after a reboot of this node.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import errno
+from pathlib import Path
+
+from ssi.node.base.waiting import wait_until
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.move.arrival import Arrival, Newcomer
+from ssi.node.process.lifecycle.body import BodyPhase, on_forked
+from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
+from ssi.node.process.messages import SignalBody
+from ssi.node.process.wiring import ProcessTable
+
+FORKED = "forked"
+"""A file beside the images: the PIDs of the family, once all that have them here are copies."""
+ENDED_S = 3.0
+
+
+class Descendants:
+    def __init__(self, table: ProcessTable) -> None:
+        self._table = table
+        self._locator = table.locator
+        self._kernel = table.locator.kernel
+        self._bodies = table.bodies
+
+    async def make_room(self, arrival: Arrival) -> None:
+        """Free the descendants' PIDs, and enter the bodies; raises CannotMove."""
+        pids, ghosts = arrival.pids[1:], self._table.ghosts
+        for member in reversed(arrival.descendants):
+            pid = member.spec.pid
+            if not await self._locator.stand_ins.make_room(pid):
+                raise self._refuse(pid, "its PID is taken")
+        for member in arrival.descendants:
+            if ghost := ghosts.find(member.spec.pid):
+                self._check_unused(ghost.now, member, arrival)
+        await self._table.family.dismiss(arrival.pid, [pid for pid in pids if ghosts.find(pid)])
+
+        def list_taken() -> list[int]:
+            left = {body.pid for body in self._bodies if body.phase is BodyPhase.LEFT}
+            known = left | ghosts.pids | set(filter(self._table.held.reports_on, pids))
+            return [pid for pid in pids if pid in known or self._kernel.exists(pid)]
+
+        if not await wait_until(lambda: not list_taken(), timeout_s=ENDED_S):
+            raise self._refuse(list_taken()[0], "its PID is taken")
+        (arrival.directory / FORKED).write_text(" ".join(map(str, arrival.pids)))
+        for member in arrival.descendants:
+            ghosts.held_ends.forget(member.spec.pid)
+            if member.spec.home != self._locator.node:
+                new = dataclasses.replace(member.make_body(self._bodies), job="")
+                member.body = self._bodies.expect(new)
+
+    def _refuse(self, pid: int, reason: str) -> CannotMove:
+        text = f"its descendant {pid}: {reason} on node{self._locator.node}"
+        return CannotMove(text, number=errno.EAGAIN)
+
+    def _check_unused(self, ghost: Ghost, member: Newcomer, arrival: Arrival) -> None:
+        pid = ghost.pid
+        if ghost.kind is GhostKind.GHOST and ghost.id != member.spec.ghost:
+            raise self._refuse(pid, "its PID is taken")
+        is_used = ghost.users.others or member.spec.left
+        if not ghost.held and (is_used or any(file.is_of(ghost) for file in arrival.files)):
+            raise self._refuse(pid, "a descriptor that only it had is still in use")
+        if any(isinstance(request, SignalBody) for request in ghost.outbox):
+            raise self._refuse(pid, "a signal is on its way")
+
+    def on_restored(self, arrival: Arrival) -> None:
+        """Follow the held copies."""
+        for member in arrival.descendants:
+            pid = member.spec.pid
+            self._kernel.raise_usage(pid, *member.spec.usage)
+            if member.body:
+                self._bodies.apply(member.body, on_forked, pid, self._kernel.find_start(pid))
+
+    async def remove(self, directory: Path) -> None:
+        """Kill the copies of a failed move, which a killed CRIU would leave."""
+        path = directory / FORKED
+        if path.exists() and (pids := [int(word) for word in path.read_text().split()]):
+            copies = [pid for pid in pids[1:] if not self._locator.only_holds_pid(pid)]
+            await self._table.family.dismiss(pids[0], copies)
+            path.unlink()

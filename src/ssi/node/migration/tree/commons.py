@@ -1,0 +1,208 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A family's terminals, FIFOs and Unix servers, which ssid itself saves and restores."""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import fcntl
+import logging
+import os
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.common.wire import Natural, Record
+from ssi.node.base.smallfiles import read_bytes, write_bytes
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.objects import Table
+from ssi.node.migration.criu import rewrite
+from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
+from ssi.node.migration.tree import fifos, servers, terminals
+from ssi.node.porter.frames import ObjectKind
+from ssi.node.porter.homes import Homes
+from ssi.node.porter.porter import Porter
+from ssi.node.porter.program import close_all
+from ssi.node.process.descriptors import flags_of
+from ssi.node.process.device import duplicated
+from ssi.node.process.insiders import Holders, Insiders
+from ssi.node.userland import root
+from ssi.node.userland.rootfiles import identify, read_name
+
+logger = logging.getLogger(__name__)
+
+IMAGE = "commons.img"
+CLAIM_S = 10.0
+"""The ghosts on the source close a FIFO within this time, or an outsider has opened it."""
+_FLAGS = os.O_ACCMODE | os.O_NONBLOCK | os.O_APPEND
+
+
+class Side(enum.StrEnum):
+    MASTER = "master"
+    SLAVE = "slave"
+    FIFO = "fifo"
+
+
+class End(Record):
+    """An open file of a terminal or a FIFO."""
+
+    entry: Natural
+    side: Side
+    index: Natural
+    flags: Natural
+
+
+class Objects(Record):
+    """The contents of the image."""
+
+    ptys: Sequence[terminals.Terminal] = ()
+    pipes: Sequence[fifos.Fifo] = ()
+    bound: Sequence[servers.Server] = ()
+    ends: Sequence[End] = ()
+
+
+def _load(directory: Path) -> Objects:
+    return wire.load(Objects, wire.decode(read_bytes(directory / IMAGE)))
+
+
+def _list_ends(directory: Path, holders: Holders, side: Side, index: int) -> Iterator[End]:
+    files = {pid: rewrite.list_files(directory, pid) for pid in dict(holders)}
+    for entry, (pid, fd) in {files[pid][fd][0]: (pid, fd) for pid, fd in holders}.items():
+        yield End(entry, side, index, flags_of(pid, fd) & _FLAGS)
+
+
+class Copies:
+    """The new objects of one restore. Each is made when a process first asks for it."""
+
+    def __init__(self, directory: Path) -> None:
+        self._objects = _load(directory)
+        self._ends = {end.entry: end for end in self._objects.ends}
+        self._masters: dict[int, int] = {}
+        self._pipes: dict[int, int] = {}
+        self._turn = asyncio.Lock()
+        self._is_closed = False
+
+    def has_terminal(self, session: int) -> bool:
+        return any(terminal.session == session for terminal in self._objects.ptys)
+
+    def knows(self, question: Question, number: int) -> bool:
+        """Return whether a question is for `answer`."""
+        if question == Question.FILE:
+            return number in self._ends
+        return question in {Question.TERMINAL, Question.SOCKET_FILE}
+
+    async def answer(self, question: Question, number: int, asker: int) -> PluginAnswer:
+        """Answer a process that CRIU is restoring."""
+        async with self._turn:
+            try:
+                if not self._is_closed:
+                    return await asyncio.to_thread(self._answer, question, number, asker)
+            except OSError as error:
+                logger.warning("process %d cannot be restored: %s", asker, error)
+        return PluginAnswer(Verdict.REFUSED)
+
+    async def close(self) -> None:
+        """Leave the objects to the family: ssid's descriptors would hide an end of file."""
+        async with self._turn:
+            self._is_closed = True
+            await asyncio.to_thread(close_all, [*self._masters.values(), *self._pipes.values()])
+
+    def _answer(self, question: Question, number: int, asker: int) -> PluginAnswer:
+        if question == Question.FILE:
+            return PluginAnswer(Verdict.CONTINUE, self._open(self._ends[number], asker))
+        if question == Question.TERMINAL:
+            for index, terminal in enumerate(self._objects.ptys):
+                if terminal.session == number:
+                    slave = terminals.open_slave(self._find_master(index))
+                    return PluginAnswer(Verdict.CONTINUE, slave, [str(terminal.foreground)])
+            return PluginAnswer(Verdict.CONTINUE)
+        identity = identify(f"/proc/{asker}/fd/{number}")
+        for server in self._objects.bound:
+            if server.identity == identity:
+                return PluginAnswer(Verdict.CONTINUE, argv=[str(server.uid), str(server.gid)])
+        return PluginAnswer(Verdict.REFUSED)
+
+    def _find_master(self, index: int) -> int:
+        if index not in self._masters:
+            self._masters[index] = terminals.make(self._objects.ptys[index])
+        return self._masters[index]
+
+    def _open(self, end: End, asker: int) -> int:
+        if end.side is Side.FIFO:
+            if end.index not in self._pipes:
+                self._pipes[end.index] = fifos.make(self._objects.pipes[end.index], asker)
+            return os.open(f"/proc/self/fd/{self._pipes[end.index]}", end.flags | os.O_CLOEXEC)
+        master = self._find_master(end.index)
+        if end.side is Side.SLAVE:
+            return terminals.open_slave(master, end.flags)
+        fcntl.fcntl(master, fcntl.F_SETFL, end.flags)
+        return os.dup(master)
+
+
+class Commons:
+    """The calls of moves and checkpoints for these objects."""
+
+    make_copies = staticmethod(Copies)
+
+    def __init__(self, cluster: Cluster, porter: Porter) -> None:
+        self._homes = Homes(cluster, Table.FIFO)
+        self._porter = porter
+
+    def list_fifos(self, inside: Insiders) -> list[str]:
+        """Return the paths of the FIFOs that go along; may wait for the root."""
+        ends = list(self._porter.ends.values())
+        foreign = {read_name(end.about) for end in ends if end.kind is ObjectKind.FIFO}
+        return list(fifos.list_private(inside, foreign)) if inside.is_tree else []
+
+    def save(self, inside: Insiders, directory: Path) -> Objects:
+        """Add a dumped family's objects to its images; raises OSError."""
+        ptys, pipes, ends = [], [], list[End]()
+        for index, (name, holders) in enumerate(terminals.list_masters(inside).items()):
+            with duplicated(*holders[0]) as master:
+                ptys.append(terminals.read(master))
+                slaves = terminals.list_slaves(name, master, inside)
+            ends += _list_ends(directory, holders, Side.MASTER, index)
+            ends += _list_ends(directory, slaves, Side.SLAVE, index)
+        for index, path in enumerate(self.list_fifos(inside)):
+            pipes.append(fifos.read(path, inside))
+            ends += _list_ends(directory, inside.holders[path], Side.FIFO, index)
+        objects = Objects(ptys, pipes, list(servers.read_all(inside)), ends)
+        if objects.bound:
+            servers.keep_permissions(directory)
+        write_bytes(directory / IMAGE, wire.encode(objects))
+        return objects
+
+    def has_newcomer(self, first: int, directory: Path) -> bool:
+        """Return whether an outsider has reached a socket or a FIFO of a held family."""
+        objects, inside = _load(directory), Insiders(first, is_tree=True)
+        if any(map(servers.has_client, objects.bound)):
+            return True
+        if not objects.pipes:
+            return False
+        now = [fifos.read(path, inside) for path in self.list_fifos(inside)]
+        return any(one not in now for one in objects.pipes)
+
+    async def release(self, first: int, directory: Path) -> None:
+        """Prepare a held family for its end on this node."""
+        if _load(directory).ptys:
+            await asyncio.to_thread(terminals.detach_all, Insiders(first, is_tree=True))
+
+    async def claim(self, first: int, directory: Path) -> None:
+        """Make this node the home of a restored family's FIFOs, by an open in the userland."""
+        inside = Insiders(first, is_tree=True)
+        for fifo in _load(directory).pipes:
+            for pid, fd in inside.holders.get(fifo.path, [])[:1]:
+                try:
+                    await self._open_until_home(fifo, f"/run/ssi/proc/{pid}/fd/{fd}")
+                except SsiError as error:
+                    logger.error("new users of %s miss a family's pipe: %s", fifo.path, error)
+
+    async def _open_until_home(self, fifo: fifos.Fifo, link: str) -> None:
+        until_s = time.monotonic() + CLAIM_S
+        while time.monotonic() < until_s:
+            await root.run(*root.script_argv(': <>"$1"', link))
+            if self._homes.is_here(fifo.name):
+                return
+        raise SsiError("a process of another node has it open")

@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The FIFOs that only a family has open, such as make's jobserver. Their pipes go along."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import os
+import stat
+import struct
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+from ssi.common.wire import Natural, Record
+from ssi.node.base.libc import syscall
+from ssi.node.base.smallfiles import closing_fd, is_readable, on_failure
+from ssi.node.process import flocks
+from ssi.node.process.descriptors import is_on_root
+from ssi.node.process.insiders import Insiders
+from ssi.node.userland.rootfiles import identify, read_name
+
+_SYS_TEE = 276  # x86-64
+_BOTH_ENDS = os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC
+
+
+class Fifo(Record):
+    path: str
+    name: str
+    """As in the table of homes."""
+    capacity: Natural
+    data: bytes
+
+
+def _find_name(link: str) -> str:
+    kind, _, digits = identify(link).partition(":")
+    return read_name(struct.pack("=II32s", int(kind), len(digits) // 8, bytes.fromhex(digits)))
+
+
+def list_private(inside: Insiders, foreign: Collection[str]) -> Iterator[str]:
+    """Yield the paths of the family's own FIFOs; other nodes use the FIFOs named in `foreign`."""
+    for path, ((pid, fd), *_) in inside.holders.items():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the family runs
+            is_private = _is_local(path, pid, fd) and path not in inside.outside
+            if is_private and _find_name(f"/proc/{pid}/fd/{fd}") not in foreign:
+                yield path
+
+
+def _is_local(path: str, pid: int, fd: int) -> bool:
+    """Return whether a descriptor is of a FIFO of the root whose pipe is in this kernel."""
+    if not path.startswith("/"):
+        return False
+    status = Path(f"/proc/{pid}/fd/{fd}").stat()
+    is_fifo = stat.S_ISFIFO(status.st_mode)
+    return is_fifo and is_on_root(path, status) and not flocks.find_locker(pid, fd)
+
+
+def read(path: str, inside: Insiders) -> Fifo:
+    """Return a FIFO of a frozen family, with its unread bytes; raises OSError."""
+    pid, fd = inside.holders[path][0]
+    link, data = f"/proc/{pid}/fd/{fd}", b""
+    # A new writer's close would show the family's readers an end of file.
+    with closing_fd(os.open(link, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)) as pipe:
+        capacity = fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ)
+        if is_readable(pipe):
+            reader, writer = os.pipe()
+            with closing_fd(reader), closing_fd(writer):
+                fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, capacity)
+                data = os.read(reader, syscall(_SYS_TEE, pipe, writer, capacity, 0))
+    return Fifo(path, _find_name(link), capacity, data)
+
+
+def make(fifo: Fifo, sees: int) -> int:
+    """Return both ends of this kernel's pipe for a FIFO, filled; raises OSError.
+
+    The kernel asks no home about ssid's own opens. The open uses the mounts of process `sees`.
+    """
+    found = os.open(f"/proc/{sees}/root{fifo.path}", os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    with closing_fd(found):
+        if _find_name(f"/proc/self/fd/{found}") != fifo.name:
+            raise OSError(errno.ESTALE, f"{fifo.path} is another file by now")
+        pipe = os.open(f"/proc/self/fd/{found}", _BOTH_ENDS)
+    with on_failure(lambda: os.close(pipe)):
+        if is_readable(pipe):
+            raise OSError(errno.EBUSY, f"another process uses {fifo.path}")
+        fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, fifo.capacity)
+        os.write(pipe, fifo.data)
+    return pipe

@@ -1,0 +1,100 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A family's Unix sockets that are bound to files. Each keeps its file (unix-rebind.patch)."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import socket
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssi.common.wire import Natural, Record
+from ssi.node.base import features
+from ssi.node.base.smallfiles import closing_fd
+from ssi.node.migration.criu.images import edit
+from ssi.node.migration.obstacles.sockets import UnixSocketInfo, ask_unix, find_clients
+from ssi.node.objects.unix.bound import TCP_LISTEN
+from ssi.node.process.descriptors import is_on_root
+from ssi.node.process.device import duplicated, duplicated_socket
+from ssi.node.process.insiders import Insiders
+from ssi.node.userland.rootfiles import identify
+
+_SIOCUNIXFILE = 0x89E0
+_CREDENTIALS = struct.Struct("=4xII")
+_UNIX, _FILE_PERMISSIONS = 16, 13
+"""Fields of CRIU's images/fdinfo.proto and sk-unix.proto."""
+
+
+class Server(Record):
+    """A socket's file, and the IDs that its clients see."""
+
+    identity: str
+    uid: Natural
+    gid: Natural
+    inode: Natural
+    """Of the dumped socket."""
+
+
+def _list_bound(pid: int, inside: Insiders) -> Iterator[tuple[int, int, UnixSocketInfo]]:
+    for inode, (holder, fd) in inside.sockets.items():
+        if holder == pid and (one := ask_unix(inode)).name:
+            is_connection = one.kind != socket.SOCK_DGRAM and (one.peer or one.left)
+            if not is_connection:
+                yield inode, fd, one
+
+
+@contextlib.contextmanager
+def _linking_file(pid: int, fd: int) -> Iterator[str]:
+    with duplicated(pid, fd) as mine, closing_fd(fcntl.ioctl(mine, _SIOCUNIXFILE)) as file:
+        yield f"/proc/self/fd/{file}"
+
+
+def _describe(pid: int, fd: int, one: UnixSocketInfo) -> str:
+    if one.name.startswith("@"):
+        return "whose abstract name no other node has" if one.state == TCP_LISTEN else ""
+    if not features.REBIND:
+        return "and this kernel lacks the feature rebind"
+    if one.state == TCP_LISTEN and one.unread:
+        return "with a client that is not accepted yet"
+    with _linking_file(pid, fd) as link:
+        is_there = is_on_root(os.readlink(link), Path(link).stat())
+    return "" if is_there else "whose file is removed, or this node's own"
+
+
+def find_obstacles(pid: int, inside: Insiders, *, to_leave: bool) -> Iterator[str]:
+    """Yield the obstacles among the servers of one insider; raises OSError."""
+    for inode, fd, one in _list_bound(pid, inside):
+        what = f"descriptor {fd} is the Unix socket {one.name}"
+        if sharers := inside.find_sharers(pid, [fd])[fd]:
+            yield f"{what}, which process {sharers[0][0]} has as well"
+        elif reason := _describe(pid, fd, one):
+            yield f"{what}, {reason}"
+        elif not to_leave and one.kind == socket.SOCK_DGRAM and find_clients(inode):
+            # CRIU would connect as root, to whatever has the name by then.
+            yield f"{what}, to which a socket is connected by that name"
+
+
+def read_all(inside: Insiders) -> Iterator[Server]:
+    """Yield the servers of a frozen family; raises OSError."""
+    for pid in inside.pids:
+        for inode, fd, one in _list_bound(pid, inside):
+            if not one.name.startswith("@"):
+                with _linking_file(pid, fd) as link, duplicated_socket(pid, fd) as mine:
+                    ids = mine.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+                    uid, gid = _CREDENTIALS.unpack(ids)
+                    yield Server(identify(link), uid, gid, inode)
+
+
+def keep_permissions(directory: Path) -> None:
+    """Keep CRIU from setting the owner and mode of sockets' files, which it does by name."""
+    for entry in edit(directory, "files.img"):
+        for details in entry.inner(_UNIX):
+            details.drop(_FILE_PERMISSIONS)
+
+
+def has_client(server: Server) -> bool:
+    """Return whether a client has reached the frozen server, and would be lost with it."""
+    return bool(ask_unix(server.inode).unread)

@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Families move and are saved whole, and then need their old node no more."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from ssi.testing import wait_until
+from support.clusters import answers, set_fault
+from support.jobs import AWAIT, JOBS, Desk, Job, Tmux
+
+
+def start(cluster, node, kind):
+    return Tmux(cluster, node) if kind == "tmux" else Job(cluster, node, *JOBS[kind])
+
+
+def where(job):
+    return int(job.run(1, f"where_pid {job.pid}"))
+
+
+@pytest.mark.short
+@pytest.mark.parametrize("kind", [*JOBS, "tmux"])
+def test_a_family_moves_on_and_home(trio, kind):
+    job = start(trio, 2, kind)
+    for node in 3, 1, 2:
+        job.run(1, f"migrate --tree {node} {job.pid}")
+        assert where(job) == node
+    job.finish(1)
+
+
+def test_families_outlive_their_first_node_and_return_to_it(trio):
+    jobs = [start(trio, 3, kind) for kind in [*JOBS, "tmux"]]
+    for source, target in (3, 2), (2, 3):
+        for job in jobs:
+            job.run(1, f"migrate --tree {target} {job.pid}")
+        trio.crash(source)
+        trio.reset(1, 2, 3)
+    for job in jobs:
+        job.finish(1)
+
+
+@pytest.mark.parametrize(
+    "kind", ["pipeline", "make", "pool", "sharing", pytest.param("tmux", marks=pytest.mark.short)]
+)
+def test_a_saved_family_goes_on_at_another_node(trio, kind):
+    job = start(trio, 2, kind)
+    job.run(1, f"checkpoint --tree -k {job.pid} saved")
+    job.detach(3, "restart saved", "errors")
+    look = f"cat errors; where_pid {job.pid}"
+    assert wait_until(lambda: job.try_run(1, look).out, "the restart has an end") == "3\n"
+    job.finish(1)
+
+
+WORKERS = """
+import os, socket
+server = socket.create_server(("", 7654))
+os.fork(), os.fork()
+open("ready", "w").close()
+while True:
+    with server.accept()[0] as client:
+        client.sendall(client.recv(100))
+"""
+CLIENTS = """
+import os, socket
+while not os.path.exists("go"):
+    with socket.create_connection(("127.0.0.1", 7654)) as line:
+        line.sendall(word := os.urandom(8))
+        assert line.recv(100) == word
+    open("ready", "w").close()
+"""
+
+
+def test_forked_workers_move_under_load(trio):
+    server = Job(trio, 2, shlex.join(["python3", "-c", WORKERS]))
+    clients = Job(trio, 1, shlex.join(["python3", "-c", CLIENTS]))
+    for node in 3, 2, 3:
+        server.run(1, f"migrate --tree {node} {server.pid}")
+        clients.run(1, "rm ready")
+        wait_until(lambda: "ready" in clients.run(1, "ls"), "a client is served")
+    clients.finish(1)
+    server.run(1, f"kill -- -{server.pid}")
+
+
+def test_a_busy_build_moves_in_mid_run(trio):
+    rules = "all: $(shell seq 60); @cat $^ | wc -l\nMakefile: ;\n%: ; @seq $@ | sort >$@"
+    build = f"echo {shlex.quote(rules)} >Makefile; until [ -e go ]; do make -Bj4; touch ready; done"
+    job = Job(trio, 2, f"({build}) | uniq", "1830\n")
+    for node in 3, 1, 2, 3, 2:
+        job.run(1, f"migrate --tree {node} {job.pid}")
+    job.finish(1)
+
+
+def test_a_refusal_names_the_outsider_and_the_object(trio):
+    tmux = Tmux(trio, 2)
+    terminal = tmux.run(2, "tmux -S socket display -p '#{pane_tty}'").strip()
+    for script, what in (
+        (f"exec sleep 1000 3>{terminal}", f"has the family's terminal {terminal} open"),
+        ("exec tmux -S socket wait-for never", "is the Unix socket socket, connected to"),
+    ):
+        outsider = tmux.detach(2, script)
+        wait_until(lambda: tmux.try_run(1, f"migrate --check -t {tmux.pid}").status, "it shares")
+        refusal = tmux.try_run(1, f"migrate --tree 3 {tmux.pid}").err
+        assert what in refusal
+        assert f"process {outsider}" in refusal
+        tmux.run(2, f"kill -9 {outsider}")
+    tmux.finish(2)
+
+
+def test_a_restart_binds_no_other_socket_file(trio):
+    job = start(trio, 2, "sharing")
+    job.run(1, f"checkpoint --tree -k {job.pid} saved")
+    bind = "import socket, sys; socket.socket(socket.AF_UNIX).bind(sys.argv[1])"
+    trio.python(1, bind, f"{job.directory}/roots")
+    result = job.try_run(1, "mv roots socket; restart saved")
+    assert result.status == 1
+    assert "socket is another file by now" in result.err
+    assert job.run(1, "stat -c %u socket") == "0\n"
+
+
+def test_a_user_takes_no_process_of_root_along(trio):
+    desk = Desk(trio, 2)
+    parent = f"sleep 1000 & exec setpriv --reuid=4242 --regid=4242 --clear-groups sh -c '{AWAIT}'"
+    detach = 'cd "$1"; setsid sh -c "$0" >/dev/null 2>&1 & echo $!'
+    pid = trio.run(2, "sh", "-c", detach, parent, desk.directory).strip()
+    wait_until(lambda: "ready" in desk.run(1, "ls"), "the parent is the user's")
+    for command in f"migrate -t 3 {pid}", f"checkpoint -t {pid} saved":
+        refusal = desk.try_run(1, command).err
+        assert "its descendant" in refusal
+        assert "not yours" in refusal
+    trio.run(2, "kill", "--", f"-{pid}")
+
+
+@pytest.mark.parametrize(
+    ("node", "fault"),
+    [
+        (2, "departure-dumped"),
+        (2, "departure-committed"),
+        (2, "departure-dumped criu"),
+        (3, "arrival-restoring"),
+        (3, "arrival-restoring criu"),
+        (3, "arrival-ready"),
+        (3, "arrival-ready node"),
+        (2, "departure-ready node"),
+    ],
+)
+def test_a_family_runs_once_after_a_fault(trio, node, fault):
+    job = start(trio, 2, "sharing")
+    set_fault(trio, node, fault)
+    job.try_run(1, f"migrate --tree 3 {job.pid}")
+    trio.reset(1, 2, 3)
+    wait_until(lambda: answers(trio, node), "ssid is back")
+    job.finish(1)
+    for each in 2, 3:
+        look = f"ls /run/ssi/proc/{job.pid}"
+        wait_until(lambda each=each, look=look: job.try_run(each, look).status, "no copy is left")
