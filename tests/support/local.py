@@ -121,7 +121,7 @@ def serving(
     server = LocalServer(open_listener(directory))
     cluster = cluster or SmallCluster(1, 2)
     settings = types.SimpleNamespace(cluster="small", addresses=(CLUSTER_ADDRESS,))
-    parts = cast("Any", (settings, cluster, None, space, None, None))
+    parts = cast("Any", (settings, cluster, None, space, None, None, None, None))
     serve_applets(server, functools.partial(Invocation, *parts))
     for name, applet in applets.items():
         server.serve(name, applet)

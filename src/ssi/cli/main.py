@@ -26,6 +26,9 @@ GROUPS = {
         "add": "boot more nodes",
         "rm": "crash nodes",
         "stop": "stop a cluster",
+        "cordon": "give a node no new work",
+        "drain": "move all work of a node to other nodes",
+        "uncordon": "let a cordoned or drained node work again",
         "pause": "let all nodes and their clocks stand still",
         "resume": "let a paused cluster go on",
         "ls": "list the clusters",
@@ -43,6 +46,7 @@ GROUPS = {
         "top": "show nodes, processes and events in this terminal",
         "web": "show the cluster in a browser",
         "events": "print nodeups, nodedowns, takeovers and moves",
+        "metrics": "print metrics for Prometheus",
         "logs": "show the logs of nodes and supervisor, in order",
     },
     "faults and debugging": {

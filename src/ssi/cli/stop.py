@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi stop`: take a cluster down in order, or only some of its nodes.
 
-When only some nodes stop, their movable processes first move to other nodes. The command names
+When only some nodes stop, each is drained first, but not cordoned. The command names
 each process that cannot move, and so ends. A node that has not left within the timeout is killed.
 The exit status is 1 if one of the named nodes was killed.
 """
@@ -39,7 +39,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--timeout",
         metavar="S",
         help=f"seconds (default: {PER_NODE_S} for each node of the cluster and at least "
-        f"{CLUSTER_S}; 120 for a single node)",
+        f"{CLUSTER_S}; for a single node, 120 after its services' stop)",
     )
     add_json(parser)
 

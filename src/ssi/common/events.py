@@ -17,6 +17,7 @@ class EventKind(enum.StrEnum):
     NODEDOWN = "nodedown"
     TAKEOVER = "takeover"
     MOVE = "move"
+    CORDON = "cordon"
 
 
 class Event(Record):

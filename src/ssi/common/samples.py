@@ -36,6 +36,7 @@ class NodeSample(Record):
     node: NodeNumber
     state: str
     usage: Usage | None = None
+    cordon: str = ""
 
 
 class Process(Record):

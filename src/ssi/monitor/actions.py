@@ -26,6 +26,8 @@ class ActionKind(enum.StrEnum):
     WHY = "why"
     ADD = "add"
     CRASH = "crash"
+    DRAIN = "drain"
+    UNCORDON = "uncordon"
     CUT = "cut"
     SLOW = "slow"
     HEAL = "heal"
@@ -50,6 +52,8 @@ async def perform(access: Access, action: Action) -> str:
     }
     try:
         async with asyncio.timeout(TIMEOUT_S):
+            if action.verb in {ActionKind.DRAIN, ActionKind.UNCORDON}:
+                return await _change_cordon(access, action)
             return await (_act_on_process if is_of_process else _act_on_nodes)(access, action)
     except TimeoutError:
         raise TimedOut(f"{action.verb}: no answer within {TIMEOUT_S:.0f} s") from None
@@ -86,6 +90,18 @@ async def _explain(access: Access, pid: str) -> str:
         reasons = "; ".join(line.removeprefix(f"{pid}: ") for line in lines)
         return f"Process {pid} cannot move: {reasons}."
     return f"Process {pid} can move."
+
+
+async def _change_cordon(access: Access, action: Action) -> str:
+    node, output = parse_node(action.word), bytearray()
+    try:
+        await access.run(["cluster", action.verb, str(node)], output.extend)
+    except SsiError:
+        lines = output.decode(errors="replace").splitlines()
+        if found := [line.split(None, 1)[1] for line in lines if line.startswith("blocks")]:
+            raise SsiError(f"node{node} is not empty: {'; '.join(found)}") from None
+        raise
+    return f"node{node} is {action.verb}ed."
 
 
 async def _act_on_nodes(access: Access, action: Action) -> str:

@@ -66,6 +66,7 @@ class NodeRow(Value):
     memory: str = ""
     disk: str = ""
     network: str = ""
+    cordon: str = ""
 
 
 class NodeGroup(Value):
@@ -125,15 +126,24 @@ def list_shown_nodes(picture: Picture) -> Iterator[NodeRow]:
         state = _name_state(node, host.phases.get(number, "") if host else None)
         note = "init node" if number == picture.sample.init_node and state != "down" else ""
         note = make_printable(host.troubles.get(number, note) if host else note)
+        note = ", ".join(filter(None, (node.cordon, note)))
         name = host.hosts.get(number, "") if host else ""
         if (usage := node.usage) and state != "down":
             sizes = usage.used_kib << 10, usage.total_kib << 10, usage.disk, usage.network
             used, total, disk, network = map(render_bytes, sizes)
             yield NodeRow(
-                number, state, note, name, usage, f"{used}/{total}", f"{disk}/s", f"{network}/s"
+                number,
+                state,
+                note,
+                name,
+                usage,
+                f"{used}/{total}",
+                f"{disk}/s",
+                f"{network}/s",
+                node.cordon,
             )
         else:
-            yield NodeRow(number, state, note, name)
+            yield NodeRow(number, state, note, name, cordon=node.cordon)
 
 
 def group_nodes(rows: Sequence[NodeRow]) -> list[NodeGroup]:

@@ -65,6 +65,8 @@ class App:
             "m": partial(self._act, ActionKind.MOVE, "Move process {} to node:"),
             "k": partial(self._act, ActionKind.SIGNAL, "Signal for process {} [TERM]:", "TERM"),
             "c": partial(self._act, ActionKind.CRASH, "Crash node:"),
+            "d": partial(self._act, ActionKind.DRAIN, "Drain node:"),
+            "u": partial(self._act, ActionKind.UNCORDON, "Uncordon node:"),
             "w": partial(self._act, ActionKind.WHY),
             "p": self._pin,
             "a": self._add,

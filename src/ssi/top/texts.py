@@ -35,6 +35,7 @@ p  pin or unpin the process          t  show parents and children as a tree
 w  say why the process cannot move   r  run a command, and show its output
 a  add a node (host only)            N  show the next nodes of a large cluster
 c  crash a node (host only)          T  begin or end the guided tour
+d  drain a node                      u  let a drained node work again
 v  show the services and ports       g  show graphs of the last minutes
 q  quit                              ?  close this help (or Esc)
 NODE runs a process, HOME started it. P behind the state means pinned."""

@@ -69,8 +69,11 @@ class Player:
     async def move(self):
         for name in ONCE:
             for process in self.world.processes.find(name):
-                if process.mark.floats:
-                    self.world.processes.move(process, self.choose_node())
+                if (
+                    process.mark.floats
+                    and (node := self.choose_node()) not in self.world.state.view.cordons
+                ):
+                    self.world.processes.move(process, node)
 
     async def crash_or_boot(self):
         world, node = self.world, self.choose(NODES)
@@ -89,6 +92,10 @@ class Player:
         await self.world.pause()
         self.world.set_state(node, NodeState.UP)
 
+    async def change_cordon(self):
+        world = self.world
+        self.choose([world.cordon, world.drain, world.uncordon])(self.choose(NODES))
+
     async def kill(self):
         name = self.choose([name for name in (*ONCE, "each") if name != "plain"])
         for process in self.world.processes.find(name):
@@ -96,7 +103,7 @@ class Player:
 
     async def relocate(self):
         for _ in range(self.choose([1, 4])):
-            self.where = self.choose(["init", *NODES])
+            self.where = self.choose(["init", "3>2", "2>init", *NODES])
             self.write_inittab()
             await self.world.pause()
 
@@ -138,6 +145,7 @@ STEPS = (
     Player.crash_or_boot,
     Player.reboot,
     Player.nearly_leave,
+    Player.change_cordon,
     Player.kill,
     Player.relocate,
     Player.change_command,

@@ -24,7 +24,7 @@ from ssi.node.cluster.state.services import Give, Register
 from ssi.node.cluster.state.slots import Slot
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.units import Links
-from ssi.node.cluster.state.view import Coming, NodeState, SetState
+from ssi.node.cluster.state.view import Coming, Cordon, NodeState, SetCordon, SetState
 from ssi.node.services.units.catalog import complete_name
 from ssi.node.services.units.notices import Notice
 from support.operations import transmit
@@ -110,6 +110,15 @@ class World:
 
     def set_state(self, node, state):
         self.apply(SetState(node, self.state.view.boot_of(node), state, 1.0, "test"))
+
+    def cordon(self, node):
+        self.apply(SetCordon(node, Cordon(), 1.0))
+
+    def drain(self, node):
+        self.apply(SetCordon(node, Cordon(is_drained=True), 1.0))
+
+    def uncordon(self, node):
+        self.apply(SetCordon(node, None, 1.0))
 
     def boot(self, node):
         boot = f"boot{next(self._boots)}"

@@ -4,13 +4,16 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import logging
+import struct
 import threading
 from collections.abc import Callable
 from typing import TypeVar
 
 from ssi.common.errors import TimedOut
 from ssi.common.hostmessages import ExpectedVotes, Heard, RingChanged
+from ssi.common.wire import Value
 from ssi.node.base.hostline import HostLine
 from ssi.node.cluster import silence
 from ssi.node.cluster.quorum import CorosyncConnection, CorosyncError, Quorum
@@ -19,6 +22,14 @@ logger = logging.getLogger(__name__)
 
 RETRY_S = 0.01
 _T = TypeVar("_T")
+_VOTES = struct.Struct("=16x3I264x")
+"""corosync's struct votequorum_info."""
+
+
+class Votes(Value):
+    expected: int
+    present: int
+    needed: int
 
 
 async def retry(call: Callable[[], _T]) -> _T:
@@ -127,6 +138,13 @@ class Members:
             logger.info("%s", error)
             return False
         return True
+
+    async def count_votes(self) -> Votes:
+        """Return corosync's count."""
+        info, votes = ctypes.create_string_buffer(_VOTES.size), self._votes
+        if votes:
+            await retry(lambda: votes.call("getinfo", self._node, info))
+        return Votes(*_VOTES.unpack(info.raw))
 
     def claim_vote(self, *, first: bool = False) -> None:
         """Take a vote for this node: it has mounted the root, or is the first to."""

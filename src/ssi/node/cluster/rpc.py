@@ -61,6 +61,9 @@ class Rpc:
         """Return whether `node` is a member that neither comes nor leaves."""
         return self._cluster.state.view.state_of(node) is NodeState.UP
 
+    def is_cordoned(self, node: int) -> bool:
+        return node in self._cluster.state.view.cordons
+
     def is_coming(self, node: int) -> bool:
         """Return whether `node` is booting."""
         return self._cluster.state.view.state_of(node) is NodeState.COMINGUP

@@ -29,6 +29,7 @@ from ssi.node.daemon.shared import Shared
 from ssi.node.migration.space import ProcessSpace
 from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.address.service import ClusterAddress
+from ssi.node.services.drain.service import Drain
 from ssi.node.services.feed.feed import Feed
 from ssi.node.services.init.services import InitServices
 from ssi.node.services.init.shutdown import ShutdownDriver
@@ -110,12 +111,24 @@ async def run(  # noqa: PLR0915 - only wiring
         init = InitServices(cluster, supervisor, settings.console, ics)
         ics.serve(RunCommand.answered_by(partial(run_command, launcher)))
         leveller = Leveller(cluster, ics, space)
+        drain = Drain(cluster, ics, space, leveller)
         address = ClusterAddress(
             settings, cluster, ics, host, leveller.loads.list_all, space.connections
         )
         local = LocalServer(listener, prepare=lambda: cluster.wait_known(timeout_s=KNOWN_S))
         serve_applets(
-            local, partial(Invocation, settings, cluster, ics, space, leveller, supervisor)
+            local,
+            partial(
+                Invocation,
+                settings,
+                cluster,
+                ics,
+                space,
+                leveller,
+                supervisor,
+                drain.endings,
+                members,
+            ),
         )
         clocks = Clocks(cluster, ics, is_virtual=settings.is_virtual)
         TestBed(settings.data, host, cluster, clocks)
@@ -138,7 +151,7 @@ async def run(  # noqa: PLR0915 - only wiring
                     group.create_task(init.run())
 
         async def leave_node(how: str) -> None:
-            await leveller.empty()
+            await drain.empty()
             members.on_gone = lambda: None
             # First: the script that ends a service needs /proc.
             await init.close()

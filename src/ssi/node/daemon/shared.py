@@ -22,6 +22,7 @@ from ssi.node.objects.queues.service import Queues
 from ssi.node.objects.syncs import Syncs
 from ssi.node.objects.unix.service import UnixSockets
 from ssi.node.porter.takeover import Taking
+from ssi.node.services.drain.disks import hand_over_disks
 from ssi.node.services.logins import publish_logins
 from ssi.node.services.mounts.commands import MountCommands
 from ssi.node.services.mounts.service import MountService
@@ -59,6 +60,8 @@ class Shared:
         serve_space(cluster, ics, launcher, mounts.local)
         cluster.before_up += [partial(apply_settings, mounts.local.run), mounts.boot]
         self._parts.append(partial(auto_restart, "the mounts", mounts.run))
+        handing_over = partial(hand_over_disks, cluster, mounts.local)
+        self._parts.append(partial(auto_restart, "the handover of disks", handing_over))
         self._parts.append(partial(auto_restart, "the logins", partial(publish_logins, cluster)))
 
     async def run(self) -> None:

@@ -67,8 +67,6 @@ class Family:
         self._ghosts.on_orphan = lambda ghost: self._tasks.spawn(self._end_orphan(ghost))
         self._settled: dict[int, asyncio.Event] = {}
         """An event for each arriving parent; its placeholders keep their state until the event."""
-        self.dismissed: set[int] = set()
-        """The held ghosts whose end is not the end of their processes."""
         self._tasks = Tasks()
         ics.serve(
             messages.ParentMoves.answered_by(self._answer_moved),
@@ -206,9 +204,7 @@ class Family:
             if above and pid in children:
                 self._ghosts.apply(above, life.on_drop, pid)
             if ghost := self._ghosts.find(pid):
-                if ghost.now.held:
-                    self.dismissed.add(pid)
-                self._ghosts.apply(ghost, life.on_kill)
+                self._ghosts.dismiss(ghost)
             else:
                 kernel.kill(pid)
 

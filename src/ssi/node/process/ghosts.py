@@ -14,7 +14,7 @@ import itertools
 import os
 import secrets
 import signal
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.base.caller import MAX_PID
@@ -76,6 +76,8 @@ class Ghosts(Driver[Ghost]):
         """The start times of the ghosts whose bodies have died with their nodes."""
         self.held_ends = Recent(self._directory.with_name("held-ends"))
         """The wait statuses of held ghosts, for parents that move before they collect a child."""
+        self.dismissed: set[int] = set()
+        """The held ghosts whose end is not the end of their bodies."""
         self.listing: set[int] = set()
         """The nodes whose bodies are getting held ghosts. A report must not come before these."""
         self.on_orphan: Callable[[Cell[Ghost]], object] = lambda _: None
@@ -282,11 +284,20 @@ class Ghosts(Driver[Ghost]):
                 self._act(keeper, Do.KILL)
         self._enter(ghost)
 
-    def release(self) -> None:
-        """Kill the ghosts of moved bodies; the bodies continue after this node has left."""
+    def release(self, needy: Collection[int]) -> None:
+        """Kill the ghosts whose bodies continue after this node has left.
+
+        A command of `onnode` that needs its ghost gets this node's SIGTERM instead.
+        """
         for ghost in self.cells:
-            if ghost.now.adopted and ghost.now.found_by:
-                self.apply(ghost, life.on_kill)
+            if ghost.now.found_by and (ghost.now.adopted or ghost.now.pid not in needy):
+                self.dismiss(ghost)
+
+    def dismiss(self, ghost: Cell[Ghost]) -> None:
+        """Kill a ghost whose body lives on."""
+        if ghost.now.held:
+            self.dismissed.add(ghost.now.pid)
+        self.apply(ghost, life.on_kill)
 
     # -- requests from a body's node -------------------------------------------------------------
 

@@ -122,7 +122,7 @@ class HeldGhosts:
         self._watched.add(pid)
         status = await self._launcher.wait(key)
         self._watched.discard(pid)
-        if pid not in self._family.dismissed:
+        if pid not in self._ghosts.dismissed:
             await self._family.report_held(pid, status)
-        self._family.dismissed.discard(pid)
+        self._ghosts.dismissed.discard(pid)
         self._launcher.forget(key)

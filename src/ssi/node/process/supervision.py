@@ -150,10 +150,10 @@ class ServiceSupervisor:
         )
 
     async def wait_disks(self) -> None:
-        """Wait until this node has mounted the disks that it takes over from a dead node."""
+        """Wait until this node has mounted the disks that it takes over from another node."""
         cluster = self._cluster
         await cluster.changes.wait_for(
-            lambda: not cluster.state.mounts.is_due(cluster.state.view, cluster.node)
+            lambda: not cluster.state.mounts.awaits_disk(cluster.state.view, cluster.node)
         )
 
     async def clear(

@@ -39,12 +39,14 @@ function press({ verb, open }, node) {
   const isLast = picture.nodes.every((row) => row.node === node || row.state === "down");
   const loss = isLast ? "It is the last node, so the cluster ends." : "Its processes and unsynced writes are lost.";
   if (verb === "crash" && !confirm(`Crash node${node}? ${loss}`)) return null;
+  if (verb === "drain" && !confirm(`Drain node${node}? Its services restart on other nodes.`)) return null;
   return act(verb, node);
 }
 
-function showButtons(card, { node, state }) {
+function showButtons(card, { node, state, cordon }) {
   for (const button of card.querySelectorAll(".bar button")) {
-    const isHidden = (button.dataset.verb === "add") !== (state === "down");
+    const { verb } = button.dataset;
+    const isHidden = verb === "uncordon" ? !cordon : (verb === "add") !== (state === "down");
     if (isHidden && button === document.activeElement) card.focus();
     button.toggleAttribute("hidden", isHidden);
     setAttribute(button, "aria-label", `${button.textContent} node${node}`);

@@ -2,7 +2,8 @@
 """/etc/inittab.ssi: the entries that the cluster's one init runs.
 
 The lines are inittab's, ``id:runlevels:action:process``. An action may say where, after an ``@``:
-``init`` (the init node, the default), ``all`` (every node), or node numbers such as ``1-3,7``. The
+``init`` (the init node, the default), ``all`` (every node), or node numbers such as ``1-3,7``. With
+``2>3`` the entry runs once, on the first of these nodes that is fit, or else on the init node. The
 process of the action ``service`` is names of the distribution's services.
 """
 
@@ -13,7 +14,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError, UsageError
-from ssi.common.nodes import parse_nodes
+from ssi.common.nodes import parse_node, parse_nodes
 from ssi.common.textfile import split_lines
 from ssi.common.tools import BIN
 from ssi.common.wire import Message, Record, Value
@@ -64,16 +65,25 @@ class Entry(Record):
         """Return whether the entry belongs to `level`; one without runlevels belongs to all."""
         return not self.levels or level in self.levels
 
-    def is_for(self, node: int, init_node: int | None) -> bool:
-        """Return whether `node` runs the entry."""
-        if self.where == "init":
-            return node == init_node
+    def is_for(self, node: int, chosen: int | None) -> bool:
+        """Return whether `node` runs the entry; one that runs once has the node `chosen`."""
+        if self.is_of_cluster:
+            return node == chosen
         return self.where == "all" or node in parse_nodes(self.where)
 
     @property
     def is_of_cluster(self) -> bool:
         """Whether the entry runs once in the cluster rather than once a node."""
-        return self.where == "init"
+        return self.where == "init" or ">" in self.where
+
+    @property
+    def preferred(self) -> list[int]:
+        """The nodes that come before the init node."""
+        return _parse_preferred(self.where) if ">" in self.where else []
+
+
+def _parse_preferred(where: str) -> list[int]:
+    return [parse_node(word) for word in where.removesuffix(">init").split(">")]
 
 
 class Inittab(Value):
@@ -95,7 +105,9 @@ def _check_id(name: str) -> None:
 
 
 def _check_where(where: str) -> None:
-    if where not in {"init", "all"}:
+    if ">" in where:
+        _parse_preferred(where)
+    elif where not in {"init", "all"}:
         parse_nodes(where)
 
 

@@ -39,7 +39,7 @@ class Mount(Record):
 
 
 class FailoverDisk(Record):
-    """A disk that one of `nodes` mounts, until that node's death is confirmed."""
+    """A disk that one of `nodes` mounts, until that node gives it up or its death is confirmed."""
 
     mount: Mount
     nodes: tuple[NodeNumber, ...]
@@ -56,10 +56,22 @@ class FailoverDisk(Record):
         """Return whether a living node may have the disk mounted."""
         return view.is_alive(self.holder, self.boot)
 
-    def assign(self, view: View) -> FailoverDisk:
-        """Return the disk with a living holder, if there is one: the first in `nodes`."""
+    def _list_heirs(self, view: View) -> list[int]:
         staying = (node for node in self.nodes if view.state_of(node) in _STAYING)
         heirs = [node for node in staying if self.failed.get(node) != view.boot_of(node)]
+        return sorted(heirs, key=lambda node: node in view.cordons)
+
+    def find_successor(self, view: View) -> int | None:
+        """Return the node that gets the disk when its drained holder has unmounted it."""
+        if not self.is_held(view) or not view.is_drained(self.holder):
+            return None
+        stays = view.state_of(self.holder) in _STAYING
+        fit = (node for node in self._list_heirs(view) if not (stays and node in view.cordons))
+        return next(fit, None)
+
+    def assign(self, view: View) -> FailoverDisk:
+        """Return the disk with a living holder, if there is one: the first in `nodes`."""
+        heirs = self._list_heirs(view)
         if self.is_held(view) or not heirs:
             return self
         boot = view.boot_of(heirs[0])
@@ -83,6 +95,16 @@ class Mounts(Record):
         """Return whether `node` has a disk to mount."""
         disks = (disk.assign(view) for disk in self.disks)
         return any(one.holder == node and one.is_held(view) and not one.is_tried for one in disks)
+
+    def awaits_disk(self, view: View, node: int) -> bool:
+        """Return whether `node` has a disk to mount, now or when a drained node has given it up."""
+        return self.is_due(view, node) or any(
+            one.find_successor(view) == node for one in self.disks
+        )
+
+    def list_leaving(self, view: View, node: int) -> list[FailoverDisk]:
+        """Return the disks that `node` is to hand over."""
+        return [one for one in self.disks if one.holder == node and one.find_successor(view)]
 
     def find(self, target: str) -> Mount | None:
         """Return the mount on `target`."""
@@ -140,6 +162,17 @@ class AssignDisks(Operation[Mounts], kind="assign-disks"):
 
     def apply(self, now: Mounts, view: View) -> Mounts:
         return dataclasses.replace(now, disks=tuple(disk.assign(view) for disk in now.disks))
+
+
+class ReleaseDisk(Operation[Mounts], kind="release-disk"):
+    """The holder has unmounted a disk for its successor."""
+
+    disk: FailoverDisk
+
+    def apply(self, now: Mounts, view: View) -> Mounts:
+        free = dataclasses.replace(self.disk, holder=0, boot="").assign(view)
+        disks = tuple(free if one == self.disk else one for one in now.disks)
+        return dataclasses.replace(now, disks=disks)
 
 
 class TriedDisk(Operation[Mounts], kind="tried-disk"):

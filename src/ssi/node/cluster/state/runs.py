@@ -82,6 +82,7 @@ class Run(Record):
     started: float = 0.0
     daemonizes: bool = False
     """An assigned run's main process, its Unix time, and whether it may yet fork a successor."""
+    restarts: Natural = 0
 
     @property
     def holds(self) -> bool:

@@ -21,7 +21,7 @@ from ssi.node.cluster.state.runs import Runs
 from ssi.node.cluster.state.services import Services
 from ssi.node.cluster.state.timeline import Timeline
 from ssi.node.cluster.state.units import Units
-from ssi.node.cluster.state.view import View
+from ssi.node.cluster.state.view import SetCordon, View
 
 BUDGET = 2 << 20
 """The bytes of the encoded state from which on users can store no more. Each node needs several
@@ -53,7 +53,9 @@ class State(Record):
         """Return the state after an operation, or raise ProtocolError."""
         changed = operation.apply(getattr(self, operation.PART), self.view)
         parts = {operation.PART: changed}
-        if isinstance(changed, View):
+        if isinstance(operation, SetCordon):
+            parts["timeline"] = self.timeline.follow_cordon(self.view, changed, operation)
+        elif isinstance(changed, View):
             parts["timeline"] = self.timeline.follow_view(self.view, changed)
         elif isinstance(changed, Services):
             parts = dict(vars(changed))

@@ -4,26 +4,30 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Mapping
 
 from ssi.common.events import Event, EventKind
 from ssi.common.nodes import NodeNumber, fold_nodes
 from ssi.common.textfile import make_printable
-from ssi.common.wire import Record
+from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.operation import Operation, Positive
 from ssi.node.cluster.state.runs import Runs
 from ssi.node.cluster.state.services import Services
-from ssi.node.cluster.state.view import NodeState, View
+from ssi.node.cluster.state.view import NodeState, SetCordon, View
 
 REMEMBERED = 100
 """Each ssid saves the whole state after each operation."""
 
 MAX_TEXT = 200
+DEATH = "death"
 
 
 class Timeline(Record):
     """A move is an operation of its own; the other events follow from other operations."""
 
     events: tuple[Event, ...] = ()
+    counts: Mapping[str, Natural] = dataclasses.field(default_factory=dict)
+    """The events of each kind, and the members' deaths, in this life of the cluster."""
 
     def follow_view(self, before: View, now: View) -> Timeline:
         """Return the timeline with the events that led from one view to the next."""
@@ -38,12 +42,28 @@ class Timeline(Record):
                     kind, how = EventKind.NODEUP, "is up"
                 text = f"node{one.node} {how}; members: {fold_nodes(now.members) or 'none'}"
                 timeline = timeline.add(Event(0, one.time, one.view, kind, one.node, text))
+                if one.now is NodeState.KCLEANUP:
+                    timeline = timeline.count(DEATH)
+        if now.last == last:
+            return timeline
+        return timeline.follow_init(before, now, now.transitions[-1].time)
+
+    def follow_init(self, before: View, now: View, time: float) -> Timeline:
+        """Return the timeline with a change of the init node."""
         node, former = now.init_node, before.init_node
         if node and former and node != former:
             text = f"node{node} took over init and the cluster addresses from node{former}"
-            time = now.transitions[-1].time
-            return timeline.add(Event(0, time, now.number, EventKind.TAKEOVER, node, text, former))
-        return timeline
+            return self.add(Event(0, time, now.number, EventKind.TAKEOVER, node, text, former))
+        return self
+
+    def follow_cordon(self, before: View, now: View, order: SetCordon) -> Timeline:
+        """Return the timeline with a node's new cordon."""
+        node, name = order.node, now.name_cordon(order.node)
+        if name == before.name_cordon(node):
+            return self
+        text = f"node{node} is {name or 'uncordoned'}"
+        event = Event(0, order.time, now.number, EventKind.CORDON, node, text)
+        return self.add(event).follow_init(before, now, order.time)
 
     def follow_runs(self, before: Runs, now: Services, view: View) -> Timeline:
         """Return the timeline with the program that keepalive has given to another node."""
@@ -64,7 +84,10 @@ class Timeline(Record):
         number = self.events[-1].number + 1 if self.events else 1
         text = make_printable(event.text[:MAX_TEXT])
         numbered = dataclasses.replace(event, number=number, text=text)
-        return Timeline((*self.events, numbered)[-REMEMBERED:])
+        return Timeline((*self.events, numbered)[-REMEMBERED:], self.counts).count(event.kind)
+
+    def count(self, name: str) -> Timeline:
+        return Timeline(self.events, {**self.counts, name: self.counts.get(name, 0) + 1})
 
 
 class RecordMove(Operation[Timeline], kind="move"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Natural, Record
@@ -34,7 +34,7 @@ class NodeState(enum.StrEnum):
 
 
 ALIVE = frozenset({NodeState.COMINGUP, NodeState.UP, NodeState.SHUTDOWN, NodeState.GOINGDOWN})
-STAYS_INIT = frozenset({NodeState.UP, NodeState.SHUTDOWN})
+LEAVING = frozenset({NodeState.SHUTDOWN, NodeState.GOINGDOWN})
 _S = NodeState
 
 LEGAL = {
@@ -91,6 +91,15 @@ class NodeEvent(Record):
     node: NodeNumber
 
 
+class Cordon(Record):
+    """A node that gets no new work."""
+
+    is_drained: bool = False
+    """The node gives up the work that it has, too."""
+    rivals: tuple[NodeNumber, ...] = ()
+    """The nodes that have taken work since. A service that prefers one of them is not here."""
+
+
 class View(Record):
     """The membership. `number` grows by one with each change of `members`."""
 
@@ -102,11 +111,37 @@ class View(Record):
     """Names this life of the cluster: the boot ID of the first node."""
     transitions: tuple[Transition, ...] = ()
     events: tuple[NodeEvent, ...] = ()
+    cordons: Mapping[NodeNumber, Cordon] = dataclasses.field(default_factory=dict)
 
     @property
     def members(self) -> tuple[int, ...]:
         """The nodes that are up."""
         return tuple(sorted(n for n, node in self.nodes.items() if node.state is NodeState.UP))
+
+    @property
+    def workers(self) -> tuple[int, ...]:
+        """The members that take new work."""
+        return tuple(node for node in self.members if node not in self.cordons)
+
+    def is_drained(self, node: int) -> bool:
+        """Return whether `node` gives up all work that another node can take."""
+        cordon = self.cordons.get(node)
+        return self.state_of(node) in LEAVING or (cordon is not None and cordon.is_drained)
+
+    def name_cordon(self, node: int) -> str:
+        """Return "cordoned", "drained" or ""."""
+        if node not in self.cordons:
+            return ""
+        return "drained" if self.cordons[node].is_drained else "cordoned"
+
+    def choose(self, preferred: Sequence[int]) -> int | None:
+        """Return the node of a service that runs once: the first that is fit, or the init node."""
+        for index, node in enumerate(preferred):
+            if self.state_of(node) is NodeState.UP and not self.is_drained(node):
+                rivals = self.cordons[node].rivals if node in self.cordons else ()
+                if set(rivals).isdisjoint(preferred[:index]):
+                    return node
+        return self.init_node
 
     @property
     def alive(self) -> frozenset[int]:
@@ -160,9 +195,10 @@ class View(Record):
             events=(*self.events, *_list_events(transition)),
             transitions=(*self.transitions, transition)[-HISTORY:],
         )
-        if self.init_node is not None and moved.state_of(self.init_node) in STAYS_INIT:
-            return moved
-        return dataclasses.replace(moved, init_node=_choose_init(moved))
+        if node in self.cordons and state is NodeState.COMINGUP:
+            # The new boot has no work to keep.
+            moved = dataclasses.replace(moved, cordons={**self.cordons, node: Cordon(True)})
+        return _settle(moved)
 
 
 class Coming(Operation[View], kind="coming"):
@@ -212,11 +248,42 @@ class EventDone(Operation[View], kind="event-done"):
         return dataclasses.replace(now, events=left)
 
 
+class SetCordon(Operation[View], kind="cordon"):
+    """Cordon or drain a node, or end both. A drained node stays drained when it is cordoned."""
+
+    node: NodeNumber
+    cordon: Cordon | None
+    time: float
+
+    def apply(self, now: View, _: View) -> View:
+        cordons = dict(now.cordons)
+        if self.cordon is None:
+            cordons.pop(self.node, None)
+        elif self.cordon.is_drained or self.node not in cordons:
+            cordons[self.node] = self.cordon
+        return _settle(dataclasses.replace(now, cordons=cordons))
+
+
+def _settle(view: View) -> View:
+    """Return the view with the init node and the rivals that its nodes and cordons imply."""
+    cordons = {
+        node: one if one.is_drained else Cordon(rivals=tuple(sorted({*one.rivals, *view.workers})))
+        for node, one in view.cordons.items()
+    }
+    return dataclasses.replace(view, init_node=_choose_init(view), cordons=cordons)
+
+
 def _choose_init(view: View) -> int | None:
-    lowest = min(view.members, default=None)
-    if view.init_node is None and lowest != min(view.alive, default=None):
-        return None  # a starting cluster waits for the lowest node that is coming up
-    return lowest
+    """A cordoned node has the role only if it had it before, or if no other node can have it."""
+    present = view.init_node
+    if present is None:
+        # A starting cluster waits for the lowest node that is coming up.
+        lowest = min(view.alive - view.cordons.keys() or view.alive, default=None)
+        return lowest if lowest in view.members else None
+    state = view.state_of(present)
+    if state is NodeState.UP and not (view.is_drained(present) and view.workers):
+        return present
+    return min(view.workers or view.members, default=present if state is _S.SHUTDOWN else None)
 
 
 def _list_events(moved: Transition) -> list[NodeEvent]:

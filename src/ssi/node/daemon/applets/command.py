@@ -18,9 +18,11 @@ from ssi.common.errors import Denied, UsageError
 from ssi.node.base.settings import Settings
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.members import Members
 from ssi.node.cluster.state.view import View
 from ssi.node.migration.space import ProcessSpace
 from ssi.node.process.supervision import ServiceSupervisor
+from ssi.node.services.drain.ended import Endings
 from ssi.node.services.leveller.service import Leveller
 from ssi.node.userland.local import LocalRequest, LocalServer, Output
 
@@ -38,6 +40,8 @@ class Invocation:
     space: ProcessSpace
     leveller: Leveller
     supervisor: ServiceSupervisor
+    endings: Endings
+    ring: Members
     request: LocalRequest
     output: Output
     options: argparse.Namespace

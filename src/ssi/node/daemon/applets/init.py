@@ -22,6 +22,7 @@ from ssi.node.daemon.applets.command import (
     check_root,
     command,
 )
+from ssi.node.services.drain.ended import describe
 from ssi.node.services.init.inittab import FILE, propose_inittab, read_inittab
 from ssi.node.services.units.orders import propose_enabled
 
@@ -129,16 +130,21 @@ async def _shut_node_down(call: Invocation) -> int:
             f"node{node} is the last node", hint="`poweroff` takes the whole cluster down"
         )
     cause = f"clusternode_shutdown by user {call.request.uid} on node{call.cluster.node}"
-    call.leveller.endings.take(node)  # of an earlier boot
+    for are_away in False, True:
+        call.endings.take(node, are_away=are_away)  # of an earlier boot
     await call.cluster.commit_state(node, NodeState.SHUTDOWN, cause, timeout_s=COMMIT_S)
+    # The services have timeouts of their own.
+    await call.cluster.changes.wait_for(lambda: call.view.state_of(node) is not NodeState.SHUTDOWN)
     if not await call.cluster.changes.wait_within(LEAVE_S, lambda: node not in call.view.alive):
         raise TimedOut(
             f"node{node} is {call.view.state_of(node)} after {LEAVE_S:.0f} s",
             hint="the node's log gives the reason for the delay",
         )
-    ended = call.leveller.endings.take(node)
-    for process in ended:
-        await call.output.error(f"{process}\n")
+    ended = call.endings.take(node, are_away=False)
+    lines = [describe(one, is_away=False) for one in ended]
+    lines += [describe(one, is_away=True) for one in call.endings.take(node, are_away=True)]
+    for line in lines:
+        await call.output.error(f"{line}\n")
     await call.emit({"ended": [dataclasses.asdict(process) for process in ended]}, "")
     if not _has_left(call.view, node):
         raise SsiError(

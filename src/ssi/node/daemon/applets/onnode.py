@@ -18,6 +18,7 @@ from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import NICE, START, read_status
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.state.view import View
 from ssi.node.daemon.applets.command import AppletParser, Invocation, applet, command
 from ssi.node.process.descriptors import MOST, Calm, Descriptor, describe
 from ssi.node.process.jobcontrol import list_children
@@ -116,10 +117,8 @@ class Onnode:
         # A porter refuses calls on the descriptors of a ghost that ssid could not announce yet.
         await self._porter.wait_ready()
         state = await self._cluster.wait_known()
-        if not known and node not in state.view.members:
-            raise NotStarted(f"node{node} is not up", hint="`cluster -v` shows the nodes")
-        if not known and not request.cwd:
-            raise NotStarted("the current directory is gone", hint="go to another, as with `cd`")
+        if not known:
+            _check_start(request, node, state.view)
         fields = self._kernel.read_stat(request.pid)
         ghost = known or self._ghosts.add(
             Ghost(
@@ -249,6 +248,15 @@ def _find_differences(start: StartBody, status: Mapping[str, list[str]]) -> Iter
     for one in start.descriptors:
         if not one.is_alike:
             yield f"descriptor {one.fd} would change its kind"
+
+
+def _check_start(request: LocalRequest, node: int, view: View) -> None:
+    if node not in view.members:
+        raise NotStarted(f"node{node} is not up", hint="`cluster -v` shows the nodes")
+    if node in view.cordons and request.uid:
+        raise NotStarted(f"node{node} is cordoned", hint="only root may start commands there")
+    if not request.cwd:
+        raise NotStarted("the current directory is gone", hint="go to another, as with `cd`")
 
 
 def _begin_here(request: LocalRequest, output: Output, command: list[str], *, pin: bool) -> int:

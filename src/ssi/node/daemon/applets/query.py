@@ -15,6 +15,7 @@ from ssi.common.nodes import fold_nodes, parse_node
 from ssi.node.base import features
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.view import LEGAL, NodeState, View
+from ssi.node.daemon.applets import drain
 from ssi.node.daemon.applets.command import (
     COMMIT_S,
     AppletParser,
@@ -24,6 +25,7 @@ from ssi.node.daemon.applets.command import (
     command,
 )
 from ssi.node.services.address.conf import FILE
+from ssi.node.services.feed.metrics import render_metrics
 from ssi.node.userland import distribution
 from ssi.node.userland.inside import in_userland
 
@@ -54,6 +56,8 @@ def _details(view: View, node: int) -> Iterator[tuple[str, object]]:
     yield "Address", node_address(node)
     yield "Member", _yes(node in view.members)
     yield "Init node", _yes(node == view.init_node)
+    if node in view.cordons:
+        yield "Cordon", view.name_cordon(node)
     if last := view.last_of(node):
         moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(last.time))
         yield "Previous state", last.was
@@ -79,6 +83,11 @@ async def change_state(cluster: Cluster, uid: int, node: str, state: str, cause:
 
 
 def _add_cluster_arguments(parser: AppletParser) -> None:
+    parser.usage = (
+        "cluster [--json] [-v | -a | -V NODE | features | disks]\n"
+        "       cluster metrics\n"
+        "       cluster cordon | drain [--check] | uncordon [--json] NODE"
+    )
     parser.epilog = "`cluster top` shows nodes, processes and events as they change."
     more = parser.add_mutually_exclusive_group()
     more.add_argument(
@@ -93,20 +102,23 @@ def _add_cluster_arguments(parser: AppletParser) -> None:
     more.add_argument(
         "topic",
         nargs="?",
-        choices=("features", "disks"),
-        help="show the features of this node's kernel and of the root, or the halves of a mirror",
+        choices=("features", "disks", "metrics", *drain.VERBS),
+        help="show the features of this node's kernel and of the root, the halves of a mirror, or "
+        "metrics for Prometheus; or give NODE no new work, empty it, or let it work again",
     )
     more.add_argument("-V", metavar="NODE", help="show all that is known of NODE")
+    parser.add_argument("node", metavar="NODE", nargs="?", help="for cordon, drain and uncordon")
+    parser.add_argument("--check", action="store_true", help="only list what a drain would do")
 
 
 @command("cluster", "Print which nodes are up, as 1-3,7.", _add_cluster_arguments, json=True)
 async def _cluster(call: Invocation) -> int:
     """Show the members, all nodes, or one node."""
     options, view = call.options, call.view
+    if options.check and options.topic != "drain":
+        raise UsageError("only a drain takes --check", hint="cluster --help")
     if options.topic:
-        rows = await _list_features() if options.topic == "features" else _list_disks(call)
-        table = render_table([key.upper() for key in rows[0]], (row.values() for row in rows))
-        return await _emit(call, rows, table)
+        return await _run_topic(call, options.topic)
     if options.V is not None:
         details = dict(_details(view, parse_node(options.V)))
         text = "".join(f"{key}: {value}\n" for key, value in details.items())
@@ -118,7 +130,11 @@ async def _cluster(call: Invocation) -> int:
             {"node": node, "state": view.state_of(node), "address": node_address(node)}
             for node in sorted(view.nodes)
         ]
-        table = render_table(("NODE", "STATE", "ADDRESS"), (row.values() for row in rows))
+        cells = (
+            [*row.values(), view.name_cordon(node)]
+            for node, row in zip(sorted(view.nodes), rows, strict=True)
+        )
+        table = render_table(("NODE", "STATE", "ADDRESS", ""), cells)
         return await _emit(call, rows, table)
     if options.addresses:
         return await _show_addresses(call)
@@ -133,6 +149,21 @@ async def _cluster(call: Invocation) -> int:
         "pending_events": len(view.events),
     }
     return await _emit(call, summary, f"{fold_nodes(members)}\n")
+
+
+async def _run_topic(call: Invocation, topic: str) -> int:
+    if topic in drain.VERBS:
+        return await drain.run_verb(call, topic)
+    if call.options.node or (topic == "metrics" and call.options.json):
+        raise UsageError(f"`cluster {topic}` does not take {call.options.node or '--json'}")
+    if topic == "metrics":
+        votes = await call.ring.count_votes()
+        ring = call.ring.view.members if call.ring.view else ()
+        await call.output.write(render_metrics(call.cluster.state, votes, ring))
+        return 0
+    rows = await _list_features() if topic == "features" else _list_disks(call)
+    table = render_table([key.upper() for key in rows[0]], (row.values() for row in rows))
+    return await _emit(call, rows, table)
 
 
 def _list_disks(call: Invocation) -> list[dict[str, object]]:

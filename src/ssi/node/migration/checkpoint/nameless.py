@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import secrets
 import shutil
 import stat
 from collections.abc import Iterable, Sequence
@@ -72,8 +73,12 @@ def make(files: Iterable[NamelessFile], directory: Path, opened: contextlib.Exit
     """Make the copies, which last while `opened` does, and name them in the images."""
     names = {}
     for one in files:
-        fd = os.open(SYSROOT, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC)
-        copy = opened.enter_context(os.fdopen(fd, "wb"))
+        # GFS2 has no O_TMPFILE.
+        path = SYSROOT / f"cluster/.restart.{secrets.token_hex(8)}"
+        path.touch(mode=0o600, exist_ok=False)
+        copy = opened.enter_context(path.open("wb"))
+        path.unlink()
+        fd = copy.fileno()
         os.fchown(fd, one.uid, one.gid)
         os.fchmod(fd, one.mode)
         with (directory / one.image).open("rb") as saved:

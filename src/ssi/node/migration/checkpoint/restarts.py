@@ -158,6 +158,8 @@ class Restarts:
                     await asyncio.to_thread(opened.close)
         except ProcessLookupError as error:
             raise CannotMove("the process ended during its restore") from error
+        except OSError as error:
+            raise CannotMove(f"the process cannot be restored: {error.strerror}") from error
 
     # -- the PID ---------------------------------------------------------------------------------
 

@@ -194,6 +194,8 @@ class Departures:
         pid, target = request.pid, request.target
         if not self._rpc.is_alive(target):
             raise CannotMove(f"node{target} is not up", number=errno.EHOSTDOWN)
+        if self._rpc.is_cordoned(target) and not self._rpc.is_leaving:
+            raise CannotMove(f"node{target} is cordoned", number=errno.EHOSTDOWN)
         if self._criu.has_lost_first(pid):
             # The later steps would take such a process for ended.
             raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)

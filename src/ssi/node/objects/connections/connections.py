@@ -145,6 +145,10 @@ class Connections:
         """Return whether a process has a connected or listening TCP or UDP socket."""
         return bool(sockets.list_of(pid))
 
+    def list_homed(self, pids: Sequence[int]) -> list[Connection]:
+        """Return the connections of local processes that would pass this node after a move."""
+        return [one for one in self._connect(sockets.list_of_all(pids)) if one.home == self._node]
+
     def _is_shared(self, address: str) -> bool:
         return self._cluster.state.addresses.has(address)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence, Set
 
+from ssi.common.addresses import LOOPBACKS
 from ssi.common.errors import SsiError
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -31,6 +32,8 @@ class FindMissing(Request[list[Connection]], kind="connections-have"):
     """Asks a node which of these connections none of its processes has."""
 
     connections: Sequence[Connection]
+    closed_too: bool = False
+    """A connection also counts as missing if only the kernel still has it."""
 
 
 class Leftovers:
@@ -97,6 +100,20 @@ class Leftovers:
                 }
             )
 
+    async def list_forwarded(self) -> list[Connection]:
+        """Return the open connections whose packets this node passes on, as their home."""
+        by_node: dict[int, list[Connection]] = {}
+        for key, mark in self._packets.read(Map.COMING).items():
+            one = Connection.read(key)
+            is_home = find_node(one.own) == self._cluster.node or one.own in LOOPBACKS
+            if is_home and (node := node_of(mark)):
+                by_node.setdefault(node, []).append(one)
+        found = []
+        for node, some in by_node.items():
+            missing = await self._rpc.ask_or(node, FindMissing(some, closed_too=True), some)
+            found += [one for one in some if one not in missing]
+        return found
+
     async def _answer_missing(self, request: FindMissing, _: Call) -> list[Connection]:
-        known = {one.ends for _, one in sockets.list_all()}
+        known = {one.ends for inode, one in sockets.list_all() if inode or not request.closed_too}
         return [one for one in request.connections if one.ends not in known]

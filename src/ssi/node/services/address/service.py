@@ -441,6 +441,7 @@ class ClusterAddress:
             return (
                 now.view.boots != state.view.boots
                 or now.view.init_node != state.view.init_node
+                or now.view.cordons.keys() != state.view.cordons.keys()
                 or now.listeners is not state.listeners
                 or now.addresses is not state.addresses
             )
@@ -567,6 +568,8 @@ class ClusterAddress:
                 port: {node for node in nodes if node in servers or not servers}
                 for port, nodes in state.listeners.find_nodes(state.view, address).items()
             }
+            # A cordoned node gets new clients only for a port that no other node serves.
+            wanted = {port: its - state.view.cordons.keys() or its for port, its in wanted.items()}
             with self._alone(address):
                 self._served[address].balance(wanted, living, loads)
             balanced[address] = {one.number for one in wanted if wanted[one] and one.may_be_quiet}

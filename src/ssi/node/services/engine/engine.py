@@ -67,7 +67,7 @@ class Engine:
         self._cluster.on_change.append(self._on_change)
 
     def _on_change(self, _before: State, now: State) -> None:
-        seen = now.view, now.init, now.runs, now.units, now.keepalive
+        seen = now.view, now.init, now.runs, now.units, now.keepalive, now.mounts
         if not self._seen or any(a is not b for a, b in zip(seen, self._seen, strict=True)):
             self._seen = seen
             self.changes.notify()
@@ -78,6 +78,11 @@ class Engine:
     def is_idle(self, *kinds: Kind) -> bool:
         """Return whether this node's services of these kinds are down."""
         return all(one.status.phase in DOWN for one in self._list_runners(*kinds))
+
+    def allow_stops_s(self) -> float:
+        """Return the sum of the timeouts that the stops of this node's units may use up."""
+        rules = (one.rules for one in self._list_runners(Kind.UNIT) if one.status.phase not in DOWN)
+        return sum(one.longest_stop_s for one in rules)
 
     async def run(self) -> None:
         """Run the services until cancelled; their processes survive the cancellation."""

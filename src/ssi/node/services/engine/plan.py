@@ -8,7 +8,7 @@ All nodes see the reports in one order, so of two nodes that want a service, one
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from ssi.node.base.marks import number_lineage
@@ -37,7 +37,19 @@ def is_placed(state: State, where: Where, node: int) -> bool:
         return False
     if isinstance(where, Run):
         return where.node == node and where.is_held(view)
-    return where.is_for(node, view.init_node)
+    return where.is_for(node, _choose_preferred(state, where.preferred))
+
+
+def _choose_preferred(state: State, preferred: Sequence[int]) -> int | None:
+    """A service follows the failover disk that has the same list: a disk does not fail back."""
+    view = state.view
+    for disk in state.mounts.disks:
+        if list(disk.nodes) == preferred:
+            assigned = disk.assign(view)
+            return disk.find_successor(view) or (
+                assigned.holder if assigned.is_held(view) else None
+            )
+    return view.choose(preferred)
 
 
 def list_nodes(state: State, where: Where) -> list[int]:

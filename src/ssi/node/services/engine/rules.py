@@ -50,3 +50,9 @@ class Rules(Value):
     stop_s: float = math.inf
     runtime_s: float = math.inf
     watchdog_s: float = 0.0
+
+    @property
+    def longest_stop_s(self) -> float:
+        """Each command of a stop has the timeout, and so has the signal."""
+        commands = sum(len(self.commands.get(key, ())) for key in ("ExecStop", "ExecStopPost"))
+        return self.stop_s * (1 + commands)

@@ -70,7 +70,12 @@ def _render_sample(state: State, answers: Mapping[int, Answer]) -> Message:
         "view": view.number,
         "init_node": view.init_node or 0,
         "nodes": [
-            {"node": node, "state": view.state_of(node), "usage": answers.get(node, NO_ANSWER)[0]}
+            {
+                "node": node,
+                "state": view.state_of(node),
+                "usage": answers.get(node, NO_ANSWER)[0],
+                "cordon": view.name_cordon(node),
+            }
             for node in sorted(view.nodes)
         ],
         "processes": [process for _, processes in answers.values() for process in processes],

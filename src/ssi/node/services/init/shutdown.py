@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Awaitable, Callable
 
@@ -117,7 +118,7 @@ class ShutdownDriver:
                     await self._enter_phase(ShutdownPhase.STOPPING)
             else:
                 self._host.send(PhaseReached("stopping"))
-                await self._wait_stopped(self._have_all_stopped)
+                await self._wait_stopped(self._have_all_stopped, STOPPING_S)
                 await self._enter_phase(ShutdownPhase.LEAVING)
 
     async def _wait_time(self, shutdown: Shutdown) -> bool:
@@ -140,7 +141,10 @@ class ShutdownDriver:
                 state.view, Kind.UNIT, self._cluster.node
             )
 
-        await self._wait_stopped(lambda: self._state is not NodeState.SHUTDOWN or has_stopped())
+        await self._wait_stopped(
+            lambda: self._state is not NodeState.SHUTDOWN or has_stopped(),
+            STOPPING_S + self._engine.allow_stops_s(),
+        )
         if self._state is NodeState.SHUTDOWN:
             node = self._cluster.node
             self._cluster.set_state(node, NodeState.GOINGDOWN, "the node's services have ended")
@@ -157,9 +161,10 @@ class ShutdownDriver:
             and is_through(state, actions=("shutdown",))
         )
 
-    async def _wait_stopped(self, stopped: Callable[[], bool]) -> None:
-        if not await self._engine.changes.wait_within(STOPPING_S, stopped):
-            logger.warning("services or entries for the shutdown take over %.0f s", STOPPING_S)
+    async def _wait_stopped(self, stopped: Callable[[], bool], limit_s: float) -> None:
+        timeout_s = limit_s if limit_s < math.inf else None
+        if not await self._engine.changes.wait_within(timeout_s, stopped):
+            logger.warning("services or entries for the shutdown take over %.0f s", limit_s)
 
     # -- following the host ------------------------------------------------------------------------
 

@@ -37,11 +37,37 @@ def _list_preferred(instance: Instance, members: Sequence[int]) -> list[int]:
     return [last, *named] if program.policy is Policy.LAST else named
 
 
+def _list_allowed(instance: Instance, nodes: Sequence[int]) -> set[int]:
+    program = instance.program
+    allowed = {node for node in nodes if program.may_run_on(node)}
+    return allowed & {program.favoured, *program.backups} if program.backups else allowed
+
+
+def _list_workers(state: State, instance: Instance) -> set[int]:
+    """Return the nodes without a cordon that could take an instance, and the rest of its group."""
+    found, program = _list_allowed(instance, state.view.workers), instance.program
+    for other in state.services.list_instances(state.view):
+        if other.slot.program == program.name:
+            if other.is_held and program.spread is not Spread.FREE:
+                found.discard(other.run.node)
+        elif program.group and other.program.group == program.group:
+            found &= _list_allowed(other, state.view.workers)
+    return found
+
+
+def is_displaced(state: State, instance: Instance) -> bool:
+    """Return whether an instance is to end on its drained node, and to start on another."""
+    if not instance.is_held or not state.view.is_drained(instance.run.node):
+        return False
+    may_move = _may_start(state) and instance.program.spread is not Spread.EACH
+    return may_move and bool(_list_workers(state, instance))
+
+
 def _make_vacancy(state: State, instance: Instance) -> Vacancy:
     slot, program, members = instance.slot, instance.program, state.view.members
-    allowed = {node for node in members if program.may_run_on(node)}
-    if program.backups:
-        allowed &= {program.favoured, *program.backups}
+    allowed = _list_allowed(instance, members)
+    if state.view.cordons:
+        allowed = _list_workers(state, instance) or allowed
     siblings = (one.name for one in state.keepalive.slots if one.program == slot.program)
     return Vacancy(
         instance.run,
@@ -73,7 +99,8 @@ class SlotDemand(Demand):
 
     def list_wants(self, state: State, _node: int) -> dict[str, Want]:
         instances = state.services.list_instances(state.view) if _may_run(state) else []
-        return {one.slot.name: Want(one.run) for one in instances if one.slot.is_wanted}
+        staying = (one for one in instances if one.slot.is_wanted and not is_displaced(state, one))
+        return {one.slot.name: Want(one.run) for one in staying}
 
     def may_stop(self, _state: State, _name: str, phase: Phase) -> bool:
         """Only a run that has had its turn ends the processes that a former run has left."""
@@ -88,7 +115,7 @@ class SlotDemand(Demand):
             for one in instances
             if one.program.group
             and one.is_held
-            and (one.slot.goal in ENDS or one.run.node not in members)
+            and (one.slot.goal in ENDS or one.run.node not in members or is_displaced(state, one))
         }
         for one in instances:
             if one.slot.is_wanted and not one.is_held and one.program.group not in ending:

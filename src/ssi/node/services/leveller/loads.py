@@ -125,7 +125,9 @@ class Loads:
     def find_least(self) -> int:
         """Return the node where one more process is served best."""
         own = self._cluster.node
-        return choice.choose_place(1.0, 0, self.list_all(), own) or own
+        cordons = self._cluster.state.view.cordons
+        loads = {node: load for node, load in self.list_all().items() if node not in cordons}
+        return choice.choose_place(1.0, 0, loads, own) or own
 
     async def run(self) -> None:
         """Send the known loads to one or two other nodes after each `measured`, until cancelled."""

@@ -33,7 +33,7 @@ def explain_move(cause: Cause, source: int, here: Load, there: Load) -> str:
         case Cause.MEMORY:
             return f"node{source} was short of memory, with {here.free_mib} MB free"
         case Cause.LEAVING:
-            return f"node{source} was leaving the cluster"
+            return f"node{source} was leaving the cluster, or drained"
 
 
 class Stayer(Value):

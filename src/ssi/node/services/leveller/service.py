@@ -18,25 +18,22 @@ from ssi.common.watch import IN_OPEN, Watch
 from ssi.common.wire import Value
 from ssi.node.base.caller import Caller, Pid
 from ssi.node.base.listening import DIRECTORY
-from ssi.node.base.pids import RANGE, origin_of
-from ssi.node.base.processes import list_pids
+from ssi.node.base.pids import origin_of
 from ssi.node.base.rest import REST
 from ssi.node.base.tasks import Tasks
-from ssi.node.base.waiting import by_own_thread, wait_readable, wait_until
+from ssi.node.base.waiting import by_own_thread, wait_readable
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.descriptors import find_changes
-from ssi.node.migration.move.members import put_in_order
-from ssi.node.migration.obstacles.obstacles import LOOK_AGAIN_S, LOOKS, ask_about, check_right
+from ssi.node.migration.obstacles.obstacles import ask_about, check_right
 from ssi.node.migration.space import ProcessSpace
 from ssi.node.process.inquiries import Inquiry, Reply
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import ChosenMove, Job, Load
-from ssi.node.services.leveller.ended import Endings
 from ssi.node.services.leveller.loads import Loads
 from ssi.node.services.leveller.measuring import count_runnable, describe
 from ssi.node.services.leveller.placing import (
@@ -55,7 +52,7 @@ from ssi.node.services.leveller.reasons import (
     explain_stay,
 )
 from ssi.node.services.leveller.setting import find_setting, restore_setting
-from ssi.node.services.leveller.subjects import Registered, is_subject, is_users
+from ssi.node.services.leveller.subjects import Registered, is_subject
 
 logger = logging.getLogger(__name__)
 
@@ -65,8 +62,6 @@ FORKS = DIRECTORY / "forks"
 GLANCE_S, GLANCES = 0.1, 10
 """How often the leveller looks for workers after a fork, and how many times."""
 ASK_S = 2.0
-EMPTY_S = 60.0
-"""How long a node that leaves waits for its processes to move away."""
 AGAIN_S = 30.0
 """The delay before the leveller retries a process that could not move."""
 OTHERS_S = 5.0
@@ -122,7 +117,6 @@ class Leveller:
 
     def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace) -> None:
         self.loads = Loads(cluster, ics, self._is_away)
-        self.endings = Endings(ics, space.rpc)
         self._cluster = cluster
         self._ics = ics
         self._space = space
@@ -312,7 +306,7 @@ class Leveller:
         if not welcome:
             return False
         try:
-            await self._space.departures.move(job.pid, node, ROOT, whole=cause == Cause.LEAVING)
+            await self._space.departures.move(job.pid, node, ROOT)
         except CannotMove as error:
             self._not_before[job.pid] = time.monotonic() + AGAIN_S
             if error.number != errno.ESRCH:
@@ -343,27 +337,6 @@ class Leveller:
                 del self._arrivals[gone]
         self._arrivals[pid] = LevelledProcess(time.monotonic(), is_subject, why)
 
-    async def empty(self) -> None:
-        """Move all movable processes away before this node leaves, unless all nodes leave."""
-        state = self._cluster.known
-        if state is None or state.init.shutdown:
-            return
-        staying: dict[int, str] = {}
-        try:
-            async with asyncio.timeout(EMPTY_S):
-                await wait_until(lambda: not self._space.has_newcomers, timeout_s=EMPTY_S)
-                pids = await by_own_thread(self._list_users)
-                staying = dict.fromkeys(pids, "the time for moves is over")
-                await self._send_all_away(staying)
-                await self._space.departures.settle()
-        except TimeoutError:
-            logger.warning("not all processes have gone within %.0f s", EMPTY_S)
-        left = list(staying)
-        with contextlib.suppress(TimeoutError):  # the memory of a process may be locked
-            left = await asyncio.wait_for(by_own_thread(self._list_users), ASK_S)
-        await self.endings.announce(left, staying)
-        self._space.ghosts.release()
-
     async def _find_obstacles(self, pid: int) -> list[str]:
         """Return the obstacles to a move that no user has requested."""
         if found := await self._space.obstacles.find(pid):
@@ -373,46 +346,31 @@ class Leveller:
         is_connected = await by_own_thread(lambda: self._space.connections.has_any(pid))
         return [CONNECTED] if is_connected else await by_own_thread(lambda: find_changes(pid))
 
-    def _list_users(self) -> list[int]:
-        hidden = self._space.locator.hidden
-        pids = set(list_pids()) - hidden
-        parents = {pid: parent_of(pid) for pid in pids if pid >= RANGE and is_users(pid)}
-        return put_in_order(parents, leader=0)
+    async def send_away(self, pid: int, *, is_tree: bool) -> int:
+        """Move a process to the least loaded node that takes it; return that node.
 
-    async def _send_all_away(self, staying: dict[int, str]) -> None:
-        """Move processes away; `staying` gets the reason for each that is still here afterwards.
-
-        Processes with obstacles wait together for the obstacles to pass.
+        Raises ProcessLookupError, and SsiError with the first node's reason.
         """
-        waiting = list(staying)
-        for look in range(LOOKS):
-            if look and waiting:
-                await asyncio.sleep(LOOK_AGAIN_S)
-            for pid in list(waiting):
-                obstacle = await self._send_away(pid)
-                staying[pid] = obstacle or "no other node could take it"
-                if not obstacle:
-                    waiting.remove(pid)
-
-    async def _send_away(self, pid: int) -> str | None:
-        """Offer a process to each other member, the least loaded first; return an obstacle."""
-        here, known = self.loads.meter.load, self.loads.list_all()
+        view, here, known = self._cluster.state.view, self.loads.meter.load, self.loads.list_all()
+        # A cordoned node is better than the end.
+        nodes = view.workers or (view.members if self._space.rpc.is_leaving else ())
         # A node that has just booted has heard no loads yet.
-        loads = {node: known.get(node, here) for node in self.loads.members}
-        loads.pop(self._cluster.node, None)
-        job = Job(pid, 1.0, 0.0, 0.0, 0)
+        loads = {node: known.get(node, here) for node in nodes if node != self._cluster.node}
+        job, errors = Job(pid, 1.0, 0.0, 0.0, 0), []
         while node := choice.choose_place(job.wanted, job.memory_mib, loads, None):
             del loads[node]
             try:
-                if found := await self._space.obstacles.find(pid):
-                    return found[0]
-                if await self._try(ChosenMove(job, node, 0.0), here, Cause.LEAVING):
-                    break
-            except ProcessLookupError:
-                break
+                if (await self._space.rpc.ask(node, OfferProcess(job, here, Cause.LEAVING)))[0]:
+                    await self._space.departures.move(pid, node, ROOT, whole=True, is_tree=is_tree)
+                    self._arrivals.pop(pid, None)
+                    self.loads.expect(node, job.wanted)
+                    return node
             except SsiError as error:
+                if isinstance(error, CannotMove) and error.number == errno.ESRCH:
+                    raise ProcessLookupError(pid) from error
                 logger.info("process %d does not go to node%d: %s", pid, node, error)
-        return None
+                errors.append(str(error).removeprefix(f"{pid}: "))
+        raise SsiError(errors[0] if errors else "no other node could take it")
 
     # -- why -------------------------------------------------------------------------------------
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import errno
 import secrets
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Value
@@ -37,6 +37,7 @@ class Setting(Value):
 
     values: Mapping[str, str]
     """The cluster's registers."""
+    cordoned: Collection[int] = ()
 
     @property
     def is_on(self) -> bool:
@@ -50,7 +51,7 @@ class Setting(Value):
 
     def includes(self, node: int) -> bool:
         """Return whether processes leave, and come to, `node`."""
-        return self.is_on and self.values.get(name_node(node)) != OFF
+        return self.is_on and node not in self.cordoned and self.values.get(name_node(node)) != OFF
 
 
 def parse_setting(text: str) -> dict[str, str]:
@@ -61,7 +62,7 @@ def parse_setting(text: str) -> dict[str, str]:
 
 def find_setting(cluster: Cluster) -> Setting:
     """Return the present setting."""
-    return Setting(cluster.state.registers.values)
+    return Setting(cluster.state.registers.values, cluster.state.view.cordons)
 
 
 async def change_setting(cluster: Cluster, name: str, value: str) -> None:

@@ -14,14 +14,12 @@ import dataclasses
 import errno
 import os
 from collections.abc import Mapping, Sequence
-from functools import partial
 from pathlib import Path
 
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import fold_nodes
 from ssi.common.wire import Record
 from ssi.node.base.surviving import surviving
-from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.request import A
@@ -282,11 +280,7 @@ class MountCommands:
         if "--lazy" in flags:
             raise SsiError(f"{target}: after -l, a second node could mount a disk that is in use")
         async with self._local.turn:
-            for mounted in [one for one in await self._local.read() if one.target == target][-1:]:
-                await self._local.run("umount", *flags, target)
-                if other := await by_own_thread(partial(kernel.find_mounted, mounted.device)):
-                    await self._local.mount(disk.mount)
-                    raise SsiError(f"{target}: target is busy (the disk is mounted on {other} too)")
+            await self._local.unmount_disk(disk.mount, *flags)
             await self._cluster.commit(RemoveMount(target), timeout_s=COMMIT_S)
 
     async def _umount_shared(self, mount: Mount, flags: tuple[str, ...]) -> None:

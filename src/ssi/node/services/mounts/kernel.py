@@ -74,9 +74,9 @@ def is_shared(path: str, mounts: Sequence[Mounted], targets: Collection[str]) ->
     return above in SHARED or (above in targets and not is_covered(above, mounts))
 
 
-def find_user(target: str) -> int | None:
+def find_user(target: str, skipped: Collection[int] = ()) -> int | None:
     """Return a process with an open file, its program or its directory in the mount on `target`."""
-    for pid in list_userland():
+    for pid in sorted(set(list_userland()).difference(skipped)):
         with surviving("list a process's files", errno.ENOENT, errno.ESRCH):
             top = Path(f"/proc/{pid}")
             if any(

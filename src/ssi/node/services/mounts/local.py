@@ -7,6 +7,7 @@ import asyncio
 import dataclasses
 import logging
 import os
+from functools import partial
 from pathlib import Path
 
 from ssi.common import wire
@@ -133,6 +134,15 @@ class LocalMounts:
             device = (await self.run("findfs", device)).strip()
         if device not in Path("/proc/swaps").read_text().split():
             await self.run("swapon", f"--options={options or 'defaults'}", "--", device)
+
+    async def unmount_disk(self, mount: Mount, *flags: str) -> None:
+        """Unmount a disk so that another node may mount it."""
+        target = mount.target
+        for mounted in [one for one in await self.read() if one.target == target][-1:]:
+            await self.run("umount", *flags, target)
+            if other := await by_own_thread(partial(kernel.find_mounted, mounted.device)):
+                await self.mount(mount)
+                raise SsiError(f"{target}: target is busy (the disk is mounted on {other} too)")
 
     def _record(self, target: str, mount: Mount | None) -> None:
         table = {one.target: one for one in self._shared.table} | {target: mount}

@@ -48,8 +48,8 @@ def list_unit_nodes(state: State, unit: str) -> list[int]:
 
 def runs_once(state: State, unit: str) -> bool:
     """Return whether no second node will run `unit` beside the first."""
-    where = find_where(state, unit).where
-    return where == "init" or where.isdigit()
+    line = find_where(state, unit)
+    return line.is_of_cluster or line.where.isdigit()
 
 
 def is_ready(state: State, node: int) -> bool:

@@ -74,6 +74,7 @@ class UnitStanding(Runner[UnitRun]):
             now.pending,
             now.ok,
             taken=self.run.taken,
+            restarts=now.restarts,
         )
 
     def list_operations(self, state: State) -> Iterable[Reported]:

@@ -73,7 +73,7 @@ def test_the_init_node_is_the_lowest_and_stays_when_a_lower_one_joins() -> None:
     assert view.init_node == 2
     view = after(coming(1), state(1, NodeState.UP), view=view)
     assert view.init_node == 2
-    assert after(state(2, NodeState.SHUTDOWN), view=view).init_node == 2
+    assert after(state(2, NodeState.SHUTDOWN), view=view).init_node == 1
     assert after(state(2, NodeState.KCLEANUP), view=view).init_node == 1
 
 

@@ -46,4 +46,4 @@ def test_no_other_node_is_better() -> None:
 def test_why_it_was_moved() -> None:
     assert "node3 had 2.0 processes" in explain_move(Cause.BALANCE, 3, BUSY, IDLE)
     assert "short of memory, with 800 MB free" in explain_move(Cause.MEMORY, 3, BUSY, IDLE)
-    assert explain_move(Cause.LEAVING, 3, BUSY, IDLE) == "node3 was leaving the cluster"
+    assert explain_move(Cause.LEAVING, 3, BUSY, IDLE) == "node3 was leaving the cluster, or drained"

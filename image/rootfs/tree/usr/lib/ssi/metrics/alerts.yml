@@ -1,0 +1,36 @@
+# Alert rules for Prometheus.
+groups:
+  - name: ssi
+    rules:
+      - alert: SsiSilent
+        expr: absent(ssi_members)
+        for: 2m
+        annotations:
+          summary: "The cluster gives no metrics: it is down, or its root stands still."
+      - alert: SsiNodeDown
+        expr: ssi_node_up == 0 unless ssi_node_cordoned == 1
+        for: 5m
+        annotations:
+          summary: "node{{ $labels.node }} is down, and not cordoned."
+      - alert: SsiNodeDied
+        expr: increase(ssi_deaths_total[15m]) > 0
+        annotations:
+          summary: "A node has died or was fenced."
+      - alert: SsiFenceHangs
+        expr: ssi_node_awaits_fence == 1
+        for: 1m
+        annotations:
+          summary: "The death of node{{ $labels.node }} is not confirmed."
+      - alert: SsiMirrorDegraded
+        expr: ssi_mirror_half_whole == 0
+        for: 10m
+        annotations:
+          summary: "The half of node{{ $labels.node }} is not whole."
+      - alert: SsiUnitFailed
+        expr: ssi_unit_failed == 1
+        annotations:
+          summary: "{{ $labels.unit }} has failed on node{{ $labels.node }}."
+      - alert: SsiUnitFlaps
+        expr: increase(ssi_unit_restarts_total[15m]) > 3
+        annotations:
+          summary: "{{ $labels.unit }} restarts again and again."

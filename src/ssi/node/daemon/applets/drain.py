@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""cluster cordon, cluster drain, cluster uncordon."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from ssi.common.errors import SsiError, UsageError
+from ssi.common.nodes import parse_node
+from ssi.node.cluster.state.view import Cordon
+from ssi.node.daemon.applets.command import Invocation, check_root
+from ssi.node.services.drain.cordons import set_cordon
+from ssi.node.services.drain.service import DrainNode
+from ssi.node.services.drain.things import Fate, Thing
+
+VERBS = ("cordon", "drain", "uncordon")
+
+
+async def run_verb(call: Invocation, verb: str) -> int:
+    """Return the exit status of one of VERBS."""
+    if call.options.node is None:
+        raise UsageError("which node?", hint=f"cluster {verb} NODE")
+    node = parse_node(call.options.node)
+    check_root(call.request.uid, f"{verb} a node")
+    if verb == "drain":
+        return await _drain(call, node)
+    if node not in call.view.nodes and node not in call.view.cordons:
+        raise SsiError(f"node{node} has never been up", hint="`cluster -v` shows the nodes")
+    await set_cordon(call.cluster, node, Cordon() if verb == "cordon" else None)
+    shown = {"node": node, "cordon": call.view.name_cordon(node)}
+    return await call.emit(shown, f"node{node} is {verb}ed\n")
+
+
+async def _drain(call: Invocation, node: int) -> int:
+    if node not in call.view.members:
+        raise SsiError(f"node{node} is not up", hint="`cluster -v` shows the nodes")
+    is_check, things = call.options.check, []
+    async with call.ics.call(node, DrainNode(is_check, call.request.pid)) as stream:
+        while thing := await stream.receive(Thing):
+            things.append(thing)
+            if not call.options.json:
+                await call.output.write(f"{thing}\n")
+        await stream.answer()
+    is_blocked = any(one.fate is Fate.BLOCKS for one in things)
+    text = f"node{node} {'can be' if is_check else 'is'} drained\n"
+    await call.emit([dataclasses.asdict(one) for one in things], "" if is_blocked else text)
+    if is_blocked and not is_check:
+        raise SsiError(
+            f"node{node} is cordoned, but not empty",
+            hint="end or move what blocks, and drain the node again",
+        )
+    return int(is_blocked)

@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The users' processes of this node, as families. The functions may wait for the root."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection
+from pathlib import Path
+
+from ssi.common.textfile import make_printable
+from ssi.common.tools import BIN
+from ssi.node.base.marks import read_mark
+from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import has_flag, is_ending, list_pids
+from ssi.node.migration.move.members import put_in_order
+from ssi.node.migration.obstacles.threads import has_lost_first
+from ssi.node.process.jobcontrol import parent_of
+from ssi.node.services.leveller.subjects import is_users
+
+PF_KTHREAD = 0x200000
+_FEED = b"/usr/lib/ssi/command\0api-feed\0"
+_HELPERS = {
+    "/usr/lib/ssi/launcher",
+    "/usr/lib/ssi/pager",
+    "/usr/lib/ssi/porter",
+    f"{BIN}/criu",
+    f"{BIN}/logger",
+}
+
+
+def read_name(pid: int) -> str:
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return make_printable(Path(f"/proc/{pid}/comm").read_text(errors="replace").strip())
+    return ""
+
+
+def _is_helper(pid: int) -> bool:
+    """Return whether a process is the node's own, or only feeds a monitor; raises OSError."""
+    top = Path(f"/proc/{pid}")
+    if has_flag(pid, PF_KTHREAD) or (top / "ns/mnt").samefile("/proc/self/ns/mnt"):
+        return True
+    program = str((top / "exe").readlink()).removeprefix("/sysroot")
+    return program in _HELPERS or (top / "cmdline").read_bytes().startswith(_FEED)
+
+
+def is_of_service(pid: int, node: int) -> bool:
+    """Return whether a process is part of a service that `node` runs."""
+    mark = read_mark(pid)
+    return mark is not None and mark.node == node
+
+
+def is_work(pid: int, node: int) -> bool:
+    """Return whether a process is neither a helper, nor part of a service that `node` runs."""
+    if mark := read_mark(pid):
+        return mark.node != node and not is_ending(pid)
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return not _is_helper(pid) and is_users(pid)
+    return has_lost_first(pid)
+
+
+def list_work(node: int, hidden: Collection[int]) -> list[int]:
+    """Return the processes that a drain has to move, each after its parent."""
+    pids = (pid for pid in list_pids() if origin_of(pid) and pid not in hidden)
+    return put_in_order({pid: parent_of(pid) for pid in pids if is_work(pid, node)}, leader=0)
+
+
+def list_heads(pids: Collection[int]) -> list[int]:
+    """Return the first process of each family among `pids`."""
+    return [pid for pid in pids if parent_of(pid) not in pids]

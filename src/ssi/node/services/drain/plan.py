@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What a drain does with a node's role, services and disks, from the replicated state alone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ssi.node.cluster.state.inittab import Entry
+from ssi.node.cluster.state.program import Spread
+from ssi.node.cluster.state.runs import Active, Kind, Run
+from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.view import Cordon, SetCordon
+from ssi.node.services.drain.things import Fate, Thing
+from ssi.node.services.engine import plan
+from ssi.node.services.init.demand import find_entry
+from ssi.node.services.keepalive.demand import is_displaced
+from ssi.node.services.units import demand as units
+
+NO_OTHER = "no other node takes work"
+
+
+def foresee(state: State, node: int) -> State:
+    """Return the state right after the order to drain `node`."""
+    return state.apply(SetCordon(node, Cordon(is_drained=True), 0.0))
+
+
+def _judge_line(state: State, line: Entry, name: str, node: int) -> Thing | None:
+    if line.where.isdigit():
+        return Thing(Fate.BLOCKS, "service", name, f"/etc/inittab.ssi names only node{node}")
+    if not line.is_of_cluster:
+        return None  # the other nodes have their own
+    for other in set(plan.list_nodes(state, line)) - {node}:
+        return Thing(Fate.RESTARTS, "service", name, node=other)
+    return Thing(Fate.BLOCKS, "service", name, NO_OTHER)
+
+
+def _judge_slot(state: State, run: Run) -> Thing | None:
+    for one in state.services.list_instances(state.view):
+        if one.run == run and one.program.spread is not Spread.EACH:
+            name = f"{one.program.path} (keepalive)"
+            if is_displaced(state, one):
+                return Thing(Fate.RESTARTS, "service", name)
+            return Thing(Fate.BLOCKS, "service", name, "keepalive would start it on no other node")
+    return None
+
+
+def _judge(state: State, run: Run) -> Thing | None:
+    if run.kind is Kind.SLOT:
+        return _judge_slot(state, run)
+    if run.kind is Kind.UNIT:
+        return _judge_line(state, units.find_where(state, run.name), run.name, run.node)
+    line = find_entry(state, run.name)
+    return _judge_line(state, line, f"{run.name} (inittab)", run.node) if line else None
+
+
+def list_services(state: State, node: int) -> dict[Run, Thing]:
+    """Return the services that a drained node still holds, except for those of each node."""
+    held = (one for one in state.runs.select(state.view) if one.node == node and one.holds)
+    return {run: thing for run in held if (thing := _judge(state, run))}
+
+
+def list_leaving(state: State, node: int) -> dict[Run, Thing]:
+    """Return the services that a drained node has yet to stop."""
+    return {
+        run: one for run, one in list_services(state, node).items() if one.fate is Fate.RESTARTS
+    }
+
+
+def is_starting(state: State, former: Run) -> bool:
+    """Return whether a service that a drained node has stopped has yet to start elsewhere."""
+    if former.kind is Kind.UNIT:
+        return any(units.is_starting(state, former.name, node) for node in state.view.members)
+    runs = state.runs.select(state.view, former.kind, former.name)
+    if former.kind is Kind.SLOT:
+        slot = state.keepalive.find(former.name)
+        return slot is not None and slot.is_wanted and not any(one.pid for one in runs)
+    line = find_entry(state, former.name)
+    return line is not None and line.action == "respawn" and not any(one.holds for one in runs)
+
+
+def find_failure(state: State, former: Run) -> str:
+    """Return why a unit does not run on its new node, or ""."""
+    for node in units.list_unit_nodes(state, former.name) if former.kind is Kind.UNIT else ():
+        if (run := units.find_run(state, former.name, node)) and run.state is Active.FAILED:
+            return f"it has failed on node{node}; see `systemctl status {former.name}`"
+    return ""
+
+
+def list_roles(state: State, node: int) -> Iterator[Thing]:
+    """Yield the init node's role and the disks that `node` has now."""
+    view = foresee(state, node).view
+    if state.view.init_node == node:
+        name = "init, with the cluster addresses"
+        if view.init_node == node:
+            yield Thing(Fate.BLOCKS, "role", name, NO_OTHER)
+        else:
+            yield Thing(Fate.MOVES, "role", name, node=view.init_node or 0)
+    for disk in state.mounts.disks:
+        if disk.holder == node and disk.is_held(view):
+            if other := disk.find_successor(view):
+                yield Thing(Fate.MOVES, "disk", disk.mount.target, node=other)
+            else:
+                yield Thing(Fate.BLOCKS, "disk", disk.mount.target, "no other node can take it")
+    if state.mirror.list_whole(view) == [node]:
+        yield Thing(Fate.BLOCKS, "disk", "/", "the mirror has no other whole half")

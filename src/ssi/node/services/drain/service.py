@@ -1,0 +1,212 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's drain, and the last moves of a node that leaves.
+
+A drain has no state but the cordon. Services and disks follow the replicated state by themselves,
+so an interrupted drain is simply repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import functools
+import logging
+from collections.abc import Awaitable, Callable
+
+from ssi.common.errors import SsiError
+from ssi.common.wire import Natural
+from ssi.node.base.waiting import wait_until
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.state.view import Cordon
+from ssi.node.migration.obstacles.obstacles import LOOK_AGAIN_S, LOOKS
+from ssi.node.migration.space import ProcessSpace
+from ssi.node.process.jobcontrol import list_children
+from ssi.node.services.drain import plan
+from ssi.node.services.drain.cordons import restore_cordons, set_cordon
+from ssi.node.services.drain.ended import Endings
+from ssi.node.services.drain.families import list_heads
+from ssi.node.services.drain.survey import MAX_REASON, Survey
+from ssi.node.services.drain.things import Fate, Thing
+from ssi.node.services.leveller.service import Leveller
+
+logger = logging.getLogger(__name__)
+
+EMPTY_S = 60.0
+"""How long a node that leaves waits for its processes to move away."""
+LIST_S = 2.0
+"""A list of processes waits for their memory, which may be locked."""
+STARTS_S = 90.0
+"""A drain waits so long for services to start elsewhere: a timer's job may take hours."""
+UNMOUNTS_S = 30.0
+
+Report = Callable[[Thing], Awaitable[None]]
+
+
+class DrainNode(Request[None], kind="drain"):
+    """Empty the receiver, or only look. Each Thing comes as a part."""
+
+    is_check: bool
+    caller: Natural
+    """The command's own process, which does not count."""
+
+
+class Drain:
+    def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace, leveller: Leveller) -> None:
+        self.endings = Endings(ics, space.rpc)
+        self._cluster = cluster
+        self._node = cluster.node
+        self._space = space
+        self._leveller = leveller
+        self._survey = Survey(cluster, space)
+        self._turn = asyncio.Lock()
+        cluster.before_up.insert(0, functools.partial(restore_cordons, cluster))
+        ics.serve(DrainNode.answered_by(self._answer))
+
+    async def _answer(self, request: DrainNode, call: Call) -> None:
+        if request.is_check:
+            for thing in await self._check(request.caller):
+                await call.send(thing)
+            return
+        async with self._turn:
+            await self._drain(request.caller, call.send)
+
+    async def _check(self, caller: int) -> list[Thing]:
+        heads = list_heads(await self._survey.list_work([caller]))
+        families = [one for pid in heads if (one := await self._survey.judge_family(pid))]
+        foreseen = plan.foresee(self._cluster.state, self._node)
+        services = plan.list_services(foreseen, self._node).values()
+        moving = [one.pid for one in families if one.fate is Fate.MOVES]
+        remains = await self._survey.list_remains(moving)
+        return [*families, *await self._survey.list_roles(), *services, *remains]
+
+    async def _drain(self, caller: int, report: Report) -> None:
+        await set_cordon(self._cluster, self._node, Cordon())
+        await wait_until(lambda: not self._space.has_newcomers, timeout_s=EMPTY_S)
+        # First the families: no move is to meet a change of the director.
+        await self._move_families(caller, report, looks=1)
+        blockers = await self._hand_over(report)
+        # A service may have left users' processes, or have been their obstacle.
+        blockers += await self._move_families(caller, report, looks=LOOKS)
+        await self._settle()
+        for thing in blockers + await self._survey.list_remains():
+            await report(thing)
+
+    def _check_wanted(self) -> None:
+        if self._node not in self._cluster.state.view.cordons:
+            raise SsiError(f"node{self._node} has been uncordoned meanwhile")
+
+    async def _settle(self) -> None:
+        """Wait until the moves are over, and their ghosts have closed what they do not keep."""
+        await self._space.departures.settle()
+        ghosts = self._space.ghosts
+        await ghosts.wait_for(lambda: all(one.is_settled for one in ghosts), timeout_s=LIST_S)
+
+    async def _move_families(self, caller: int, report: Report, *, looks: int) -> list[Thing]:
+        """Move each family that will not need this node; return the others."""
+        blockers: list[Thing] = []
+        for look in range(looks):
+            await asyncio.sleep(LOOK_AGAIN_S if look and blockers else 0)
+            blockers = []
+            for pid in list_heads(await self._survey.list_work([caller])):
+                self._check_wanted()
+                if (thing := await self._move_family(pid)) and thing.fate is Fate.MOVES:
+                    await report(thing)
+                elif thing:
+                    blockers.append(thing)
+        return blockers
+
+    async def _move_family(self, pid: int) -> Thing | None:
+        thing = await self._survey.judge_family(pid)
+        if thing is None or thing.fate is Fate.BLOCKS:
+            return thing
+        try:
+            node = await self._leveller.send_away(pid, is_tree=True)
+        except ProcessLookupError:
+            return None
+        except SsiError as error:
+            return dataclasses.replace(thing, fate=Fate.BLOCKS, reason=str(error)[:MAX_REASON])
+        return dataclasses.replace(thing, node=node)
+
+    async def _hand_over(self, report: Report) -> list[Thing]:
+        """Give up the init node's role, the services and the disks; return those that stay."""
+        cluster, node = self._cluster, self._node
+        roles = await self._survey.list_roles()
+        if any(one.fate is Fate.BLOCKS and one.name != "/" for one in roles):
+            # The services would start without their disk.
+            return [one for one in roles if one.fate is Fate.BLOCKS]
+        self._check_wanted()
+        leaving = plan.list_leaving(plan.foresee(cluster.state, node), node)
+        await set_cordon(cluster, node, Cordon(is_drained=True))
+        for thing in *(one for one in roles if one.fate is Fate.MOVES), *leaving.values():
+            await report(thing)
+        await cluster.changes.wait_for(lambda: not plan.list_leaving(cluster.state, node))
+        await cluster.changes.wait_within(
+            UNMOUNTS_S, lambda: not cluster.state.mounts.list_leaving(cluster.state.view, node)
+        )
+        await cluster.changes.wait_within(
+            STARTS_S, lambda: not any(plan.is_starting(cluster.state, run) for run in leaving)
+        )
+        self._check_wanted()
+        state = cluster.state
+        staying = [*await self._survey.list_roles(), *plan.list_services(state, node).values()]
+        reasons = {one: one.reason or "the node's log says why it stays" for one in staying}
+        reasons |= {one: plan.find_failure(state, run) for run, one in leaving.items()}
+        return [Thing(Fate.BLOCKS, one.kind, one.name, why) for one, why in reasons.items() if why]
+
+    # -- a node that leaves ----------------------------------------------------------------------
+
+    async def empty(self) -> None:
+        """Move all movable processes away before this node leaves, unless all nodes leave."""
+        state = self._cluster.known
+        if state is None or state.init.shutdown:
+            return
+        staying: dict[int, str] = {}
+        try:
+            async with asyncio.timeout(EMPTY_S):
+                await wait_until(lambda: not self._space.has_newcomers, timeout_s=EMPTY_S)
+                staying = dict.fromkeys(
+                    await self._survey.list_work(), "the time for moves is over"
+                )
+                await self._save_all(staying)
+                await self._settle()
+        except TimeoutError:
+            logger.warning("not all processes have gone within %.0f s", EMPTY_S)
+        left, needy = list(staying), {}
+        with contextlib.suppress(TimeoutError):
+            left = await asyncio.wait_for(self._survey.list_work(), LIST_S)
+            needy = await asyncio.wait_for(self._survey.list_needy(), LIST_S)
+        reasons = {pid: staying.get(pid, "it began too late") for pid in left}
+        await self.endings.announce(reasons, are_away=False)
+        await self.endings.announce(needy, are_away=True)
+        self._space.ghosts.release(needy)
+
+    async def _save_all(self, staying: dict[int, str]) -> None:
+        """Move families, and then parts of those that stay; `staying` gets the reasons.
+
+        Families with obstacles wait together for the obstacles to pass.
+        """
+        for look in range(LOOKS):
+            heads = list_heads(await self._survey.list_work())
+            await asyncio.sleep(LOOK_AGAIN_S if look and heads else 0)
+            for pid in heads:
+                staying[pid] = await self._save(pid, is_tree=True)
+        for pid in await self._survey.list_work():
+            if not self._space.locator.only_holds_pid(pid):
+                staying[pid] = await self._save(pid, is_tree=True)
+                if staying[pid] and list_children(pid):
+                    staying[pid] = await self._save(pid, is_tree=False)
+
+    async def _save(self, pid: int, *, is_tree: bool) -> str:
+        """Move a process away; return why it stays."""
+        try:
+            if found := await self._space.obstacles.find(pid, is_tree=is_tree):
+                return found[0]
+            await self._leveller.send_away(pid, is_tree=is_tree)
+        except ProcessLookupError:
+            return ""
+        except SsiError as error:
+            return str(error)
+        return ""

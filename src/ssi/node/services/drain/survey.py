@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The look at all that this node has, and at what a drain would do with it."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Collection, Iterator
+
+from ssi.node.base.waiting import by_own_thread
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.obstacles.obstacles import LOOKS
+from ssi.node.migration.space import ProcessSpace
+from ssi.node.objects.connections.connection import Connection
+from ssi.node.process.insiders import Insiders
+from ssi.node.process.lifecycle.body import BodyPhase
+from ssi.node.process.lineages import Choice, list_chosen
+from ssi.node.services.drain import families, needs, plan
+from ssi.node.services.drain.things import Fate, Thing
+from ssi.node.services.engine.plan import lineage_of
+from ssi.node.services.mounts.kernel import find_user
+
+MAX_REASON = 500
+
+
+class Survey:
+    def __init__(self, cluster: Cluster, space: ProcessSpace) -> None:
+        self._cluster = cluster
+        self._space = space
+        self._node = cluster.node
+
+    async def list_work(self, skipped: Collection[int] = ()) -> list[int]:
+        """Return the processes that have to move, each after its parent."""
+        hidden = {*self._space.locator.hidden, *skipped}
+        return await by_own_thread(lambda: families.list_work(self._node, hidden))
+
+    async def judge_family(self, pid: int) -> Thing | None:
+        """Return the fate of a family; None if its first process has ended."""
+        inside = Insiders(pid, is_tree=True)
+        more = f" and {len(inside.pids) - 1} more" if inside.pids[1:] else ""
+        name = f"({families.read_name(pid)}){more}"
+        try:
+            found = await self._space.obstacles.find_among(inside)
+            found = found or await by_own_thread(lambda: self._list_needs(pid))
+        except ProcessLookupError:
+            return None
+        except CannotMove as error:
+            found = [str(error)]
+        if not set(self._cluster.state.view.workers) - {self._node}:
+            found.append(plan.NO_OTHER)
+        if found:
+            return Thing(Fate.BLOCKS, "process", name, found[0][:MAX_REASON], pid=pid)
+        return Thing(Fate.MOVES, "process", name, pid=pid)
+
+    def _list_needs(self, pid: int) -> list[str]:
+        for _ in range(LOOKS):
+            inside = Insiders(pid, is_tree=True)
+            leads_away = functools.partial(self._leads_away, inside)
+            with contextlib.suppress(OSError):  # the family has changed
+                fifos = self._space.commons.list_fifos(inside)
+                return list(needs.find_of_family(inside, fifos, leads_away))
+        return []  # after the move, its ghosts tell
+
+    def _leads_away(self, inside: Insiders, handle: int) -> bool:
+        with contextlib.suppress(OSError):  # no ghost is left to lose
+            owner = self._space.bodies.of(handle)[0].now
+            return owner.phase is BodyPhase.LINK or owner.pid in inside.pids
+        return True
+
+    async def list_needy(self) -> dict[int, str]:
+        """Return the processes of other nodes that use a descriptor of their ghosts here."""
+        pids = self._space.ghosts.pids
+
+        def look() -> dict[int, str]:
+            ours = (pid for pid in sorted(pids) if not families.is_of_service(pid, self._node))
+            return {pid: reason for pid in ours if (reason := needs.find_of_ghost(pid))}
+
+        return await by_own_thread(look)
+
+    async def list_roles(self) -> list[Thing]:
+        """Return the init node's role and the disks. A disk blocks if its user would stay."""
+        state = self._cluster.state
+        leaving = plan.list_leaving(plan.foresee(state, self._node), self._node)
+
+        def judge(thing: Thing) -> Thing:
+            if thing.kind == "disk" and thing.fate is Fate.MOVES:
+                following = (run for run, one in leaving.items() if one.node == thing.node)
+                choices = (Choice(lineage_of(run.kind, run.name)) for run in following)
+                ending = {pid for choice in choices for pid in list_chosen(choice)}
+                if user := find_user(thing.name, ending):
+                    reason = f"process {user} uses it, and would not restart on node{thing.node}"
+                    return Thing(Fate.BLOCKS, "disk", thing.name, reason)
+            return thing
+
+        return await by_own_thread(lambda: list(map(judge, plan.list_roles(state, self._node))))
+
+    async def list_remains(self, moving: Collection[int] = ()) -> list[Thing]:
+        """Return what no drain can take away; the families `moving` have not left yet."""
+        space, state = self._space, plan.foresee(self._cluster.state, self._node)
+        things = [
+            Thing(Fate.BLOCKS, "process", f"on node{space.locator.find(pid)}", reason, pid=pid)
+            for pid, reason in (await self.list_needy()).items()
+        ]
+        pids = [pid for first in moving for pid in Insiders(first, is_tree=True).pids]
+        things += _describe_connections(space.connections.list_homed(pids))
+        things += _describe_connections(await space.connections.leftovers.list_forwarded())
+        # A server removes its semaphores when it stops.
+        with_sets = not plan.list_leaving(state, self._node)
+        names = needs.list_objects(space.launcher.pid, with_sets=with_sets)
+        reason = "it is in this node's kernel"
+        return things + [Thing(Fate.BLOCKS, "object", name, reason) for name in names]
+
+
+def _describe_connections(connections: Collection[Connection]) -> Iterator[Thing]:
+    for one in connections:
+        name = f"from {one.own} port {one.own_port} to {one.other} port {one.other_port}"
+        yield Thing(Fate.BLOCKS, "connection", name, "its packets pass this node")

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The cluster's state in Prometheus's text format. Each member gives the same series."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from ssi.common.events import EventKind
+from ssi.common.half import STORAGE_NODES
+from ssi.common.wire import Value
+from ssi.node.cluster.members import Votes
+from ssi.node.cluster.state.runs import Active, Kind
+from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.timeline import DEATH
+from ssi.node.services.units.demand import list_unit_nodes
+
+Series = tuple[Mapping[str, object], int]
+"""Labels and a value."""
+
+_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
+
+
+class Metric(Value):
+    name: str
+    meaning: str
+    series: int | Iterable[Series]
+
+    def render(self) -> Iterator[str]:
+        name = f"ssi_{self.name}"
+        yield f"# HELP {name} {self.meaning}\n"
+        yield f"# TYPE {name} {'counter' if name.endswith('_total') else 'gauge'}\n"
+        for labels, value in [({}, self.series)] if isinstance(self.series, int) else self.series:
+            pairs = ",".join(
+                f'{key}="{str(one).translate(_ESCAPES)}"' for key, one in labels.items()
+            )
+            yield f"{name}{{{pairs}}} {value:d}\n" if pairs else f"{name} {value:d}\n"
+
+
+def _flag(nodes: Iterable[int], chosen: Collection[int | None]) -> list[Series]:
+    return [({"node": node}, node in chosen) for node in sorted(nodes)]
+
+
+def _list_of_nodes(state: State, votes: Votes, ring: Collection[int]) -> Iterator[Metric]:
+    view, counts = state.view, state.timeline.counts
+    yield Metric("members", "The nodes that are up.", len(view.members))
+    for name, meaning, chosen in (
+        ("node_up", "Whether the node is a member.", view.members),
+        ("node_cordoned", "Whether the node gets no new work.", view.cordons),
+        ("node_init", "Whether the node runs init, and has the addresses.", [view.init_node]),
+        (
+            "node_awaits_fence",
+            "Whether the node has left the ring, and its death is not confirmed.",
+            view.alive.difference(ring),
+        ),
+    ):
+        yield Metric(name, meaning, _flag(view.nodes, chosen))
+    yield Metric("votes", "The votes in this node's ring.", votes.present)
+    yield Metric("votes_expected", "The votes of the whole cluster.", votes.expected)
+    yield Metric("votes_needed", "The votes of a quorum.", votes.needed)
+    if state.mirror.whole:
+        halves = _flag(STORAGE_NODES, state.mirror.list_whole(view))
+        yield Metric("mirror_half_whole", "Whether the node's half has all data.", halves)
+    for name, meaning, kind in (
+        ("deaths_total", "The members that have died, or were fenced.", DEATH),
+        ("moves_total", "The processes that have moved.", EventKind.MOVE),
+        ("takeovers_total", "The changes of node by init and keepalive.", EventKind.TAKEOVER),
+    ):
+        yield Metric(name, meaning, counts.get(kind, 0))
+
+
+def _list_of_services(state: State) -> Iterator[Metric]:
+    units = [
+        ({"unit": run.name, "node": run.node}, run)
+        for run in sorted(state.runs.select(state.view, Kind.UNIT), key=lambda run: run.key)
+        if run.holds or run.node in list_unit_nodes(state, run.name)
+    ]
+    for active in Active.ACTIVE, Active.FAILED:
+        series = [(labels, run.state is active) for labels, run in units]
+        yield Metric(f"unit_{active}", f"Whether the unit is {active} on the node.", series)
+    restarts = [(labels, run.restarts) for labels, run in units]
+    yield Metric("unit_restarts_total", "The unit's automatic restarts on the node.", restarts)
+    programs = [
+        ({"program": one.program.path, "slot": one.slot.number}, one.is_held and bool(one.run.pid))
+        for one in state.services.list_instances(state.view)
+    ]
+    yield Metric("program_up", "Whether a program of keepalive runs.", programs)
+
+
+def render_metrics(state: State, votes: Votes, ring: Collection[int]) -> str:
+    """Return all metrics; `ring` has the nodes that corosync reaches."""
+    metrics = *_list_of_nodes(state, votes, ring), *_list_of_services(state)
+    return "".join(line for metric in metrics for line in metric.render())
