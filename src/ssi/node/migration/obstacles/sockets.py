@@ -10,6 +10,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from ssi.common.wire import Value
+from ssi.node.base.caller import read_caller
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
 from ssi.node.base.smallfiles import read_text
@@ -44,7 +45,7 @@ def find_obstacle(path: Path, inode: int, inside: Insiders, *, to_leave: bool) -
         # ssi.node.objects.connections finds the obstacles of a process that leaves.
         return "" if to_leave else _describe_inet(protocol, inode)
     if protocol.startswith("UNIX"):
-        return _describe_unix(inode, inside, to_leave=to_leave)
+        return _describe_unix(inode, inside, to_leave=to_leave) or _describe_file(inode, inside)
     return f"a {protocol.lower()} socket"
 
 
@@ -73,6 +74,14 @@ def _describe_unix(inode: int, inside: Insiders, *, to_leave: bool) -> str:
     if not socket_.is_half(own):
         return ""
     return _describe_half(socket_, inside, to_leave=to_leave)
+
+
+def _describe_file(inode: int, inside: Insiders) -> str:
+    """Outside a family, CRIU makes a socket's file anew: as root, wherever its name leads then."""
+    name = "" if inside.is_tree else ask_unix(inode).name
+    if name and not name.startswith("@") and any(read_caller(inside.first).uids):
+        return f"a Unix socket with the file {name}, and the process is not root's"
+    return ""
 
 
 def _describe_half(socket_: UnixSocketInfo, inside: Insiders, *, to_leave: bool) -> str:
