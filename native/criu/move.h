@@ -51,6 +51,7 @@ enum move_question {
 	MOVE_FROZEN = 12,      /* process number stands still, and nothing is written yet */
 	MOVE_TERMINAL = 13,    /* number: a session; the answer has its terminal and foreground group */
 	MOVE_SOCKET_FILE = 14, /* number: the caller's descriptor of the file; the answer has the server's IDs */
+	MOVE_FORKED = 15,      /* the caller is to become a descendant, and has no limits or timers yet */
 };
 
 enum move_verdict {

@@ -242,6 +242,26 @@ static void hold_children(pid_t parent)
 			_exit(EXIT_FAILURE);
 }
 
+/* At home only the first process was in its group all the time, and has got the terminal's signals. */
+static void repeat_terminal_signals(void)
+{
+	struct __ptrace_peeksiginfo_args next = { .flags = PTRACE_PEEKSIGINFO_SHARED, .nr = 1 };
+	siginfo_t info;
+
+	for (; held_count > 1 && ptrace(PTRACE_PEEKSIGINFO, held[0], &next, &info) == 1; next.off++) {
+		const int number = info.si_signo;
+		const bool is_typed = number == SIGINT || number == SIGQUIT || number == SIGTSTP;
+
+		if (info.si_code != SI_KERNEL || !(is_typed || number == SIGWINCH || number == SIGHUP))
+			continue;
+		if (number == SIGHUP && getsid(held[0]) == held[0])
+			continue; /* a hangup is for the session's leader alone */
+		for (size_t i = 1; i < held_count; i++)
+			if (getpgid(held[i]) == getpgid(held[0]))
+				(void)syscall(SYS_kill, held[i], number);
+	}
+}
+
 /* CRIU calls this for each process, when all are restored. One verdict serves them all. */
 static int arrive(int pid)
 {
@@ -253,6 +273,7 @@ static int arrive(int pid)
 		_exit(EXIT_FAILURE);
 	for (size_t i = 0; i < held_count && getenv(MOVE_TREE); i++)
 		hold_children(held[i]);
+	repeat_terminal_signals();
 	if (ask(MOVE_READY, pid) == MOVE_CONTINUE)
 		return 0;
 	/* preload.c's kill() would wait for a ghost. */

@@ -622,10 +622,15 @@ static int is_own_place(const struct clone_args *args)
 
 long our_syscall(long number, long a, long b, long c, long d, long e, long f)
 {
+	long result;
+
 	FIND_NEXT(syscall);
 	if (number == SYS_clone3 && is_own_place((const struct clone_args *)a))
 		return change_roles();
-	return next(number, a, b, c, d, e, f);
+	result = next(number, a, b, c, d, e, f);
+	if (number == SYS_clone3 && !result && is_restored && is_tree() && !report_fork())
+		_exit(EXIT_FAILURE);
+	return result;
 }
 
 /* setsid() succeeds for a process that leads its session already. */

@@ -35,6 +35,11 @@ bool is_tree(void)
 	return getenv(MOVE_TREE);
 }
 
+bool report_fork(void)
+{
+	return ask(MOVE_FORKED, 0);
+}
+
 /* -- terminals -------------------------------------------------------------------------------- */
 
 /* The group that is to have the terminal of this task's session; children inherit the number. */

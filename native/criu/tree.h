@@ -14,6 +14,8 @@
 
 #pragma GCC visibility push(hidden)
 bool is_tree(void);
+/* Tells ssid of a task that CRIU has just forked; false if the restore is over. */
+bool report_fork(void);
 bool is_terminal(dev_t device);
 /* Gives a new session its terminal, if it has one, before the leader forks. */
 bool take_terminal(void);

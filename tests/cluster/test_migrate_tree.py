@@ -155,3 +155,58 @@ def test_a_family_runs_once_after_a_fault(trio, node, fault):
     for each in 2, 3:
         look = f"ls /run/ssi/proc/{job.pid}"
         wait_until(lambda each=each, look=look: job.try_run(each, look).status, "no copy is left")
+
+
+def test_a_stopped_job_survives_the_second_move(trio):
+    tmux = Tmux(trio, 2)
+    tmux.run(1, f"migrate --tree 3 {tmux.pid}")
+    ticks = len(tmux.run(1, "cat ticks"))
+    wait_until(lambda: len(tmux.run(1, "cat ticks")) > ticks, "the job has a child of node 3")
+    tmux.type(1, 1, "C-z", "Stopped")
+    tmux.run(1, f"migrate --tree 1 {tmux.pid}")
+    tmux.type(1, 1, "'clear; fg' Enter", "")
+    tmux.finish(1)
+
+
+def bind_then(kind, statement):
+    program = f"""
+import os, socket
+server = socket.socket(socket.AF_UNIX, socket.{kind})
+os.mkdir("sockets"), server.bind(os.path.abspath("sockets/mine"))
+{statement}
+os.system({AWAIT!r})
+"""
+    return shlex.join(["python3", "-c", program])
+
+
+@pytest.mark.parametrize(
+    ("kind", "statement", "reason"),
+    [
+        ("SOCK_STREAM", "server.listen(), os.rename('sockets', 'other')", "renamed"),
+        ("SOCK_DGRAM", "", "datagrams"),
+    ],
+)
+def test_a_server_that_could_not_go_on_is_not_killed(trio, kind, statement, reason):
+    job = Job(trio, 2, bind_then(kind, statement))
+    assert reason in job.try_run(1, f"checkpoint --tree -k {job.pid} saved").err
+    job.finish(1)
+
+
+def test_a_restart_makes_no_socket_in_a_directory_of_root(trio):
+    desk = Desk(trio, 2)
+    program = bind_then("SOCK_DGRAM", "open('ready', 'w').close(), server.recv(1)")
+    pid = desk.detach(2, f"exec {program}")
+    wait_until(lambda: "ready" in desk.run(2, "ls"), "the socket is bound")
+    trio.run(2, "mkdir", f"{desk.directory}/roots")
+    swap = "rm -r sockets && ln -s roots sockets"
+    desk.try_run(2, f"checkpoint -k {pid} saved && {swap} && timeout 9 restart saved; kill {pid}")
+    assert desk.run(2, "ls roots") == ""
+
+
+def test_a_member_that_has_moved_alone_is_named(trio):
+    job = Job(trio, 2, f"sleep 1000 & echo $! >child; {AWAIT}; kill $!")
+    child = job.run(1, "cat child").strip()
+    job.run(1, f"migrate 3 {child} && migrate 2 {child}")
+    refusal = job.try_run(1, f"checkpoint --tree -k {job.pid} saved").err
+    assert f"{child}: the process has other clocks" in refusal
+    job.finish(1)

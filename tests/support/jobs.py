@@ -96,7 +96,7 @@ class Job(Desk):
         self.pid = self.detach(node, f"{script}; echo status $?")
         wait_until(lambda: "ready" in self.run(node, "ls"), "the job is under way")
 
-    def finish(self, node):
+    def finish(self, node: int) -> None:
         self.run(node, "touch go")
         wait_until(lambda: "status" in self.run(node, "cat out"), "the job has ended")
         assert self.run(node, "cat out") == f"{self.expected}status 0\n"
@@ -120,7 +120,7 @@ class Tmux(Desk):
         look = f"tmux -S socket capturep -pt :{window}"
         wait_until(lambda: shown in self.run(node, look), f"tmux shows {shown}")
 
-    def finish(self, node):
+    def finish(self, node: int) -> None:
         ticks = self.run(node, "cat ticks")
         wait_until(lambda: self.run(node, "cat ticks") != ticks, "the job goes on")
         self.type(node, 1, "C-z", "Stopped")

@@ -37,6 +37,8 @@ from ssi.node.process.recovery import Recovery
 from ssi.node.process.standins import Birthplace, StandIns
 from ssi.node.userland.launcher import Program
 
+_TERMINAL = 4
+"""In the fields of /proc/PID/stat after the name."""
 PREFIX = "body."
 REMEMBERED = 1000
 
@@ -310,6 +312,9 @@ class Bodies(Driver[Body]):
     async def _answer_signal(self, request: messages.SignalBody, call: Call) -> bool:
         body, got = await self._find_settled(request.id, call), request.signal
         once = request.id, request.once
+        is_orphans = got.code == SI_KERNEL and got.number in {signal.SIGHUP, signal.SIGCONT}
+        if body and is_orphans and self._has_terminal_here(body.now):
+            return True  # only the ghosts' group is orphaned, by the end of the shell's old copy
         if body and once not in self._delivered:
             self._delivered.append(once)
             for pid in self._list_targets(body, from_terminal=got.code == SI_KERNEL):
@@ -319,6 +324,12 @@ class Bodies(Driver[Body]):
                 ):
                     self._kernel.deliver(pid, got.number, got.pid, got.uid, got.value)
         return once in self._delivered
+
+    def _has_terminal_here(self, body: Body) -> bool:
+        """Return whether a body's terminal has moved along with its family."""
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            return not body.tty and bool(int(self._kernel.read_stat(body.pid)[_TERMINAL]))
+        return False
 
     def _list_targets(self, body: Cell[Body], *, from_terminal: bool) -> list[int]:
         """Return the PIDs to which ssid delivers a signal that the ghost received.
@@ -336,8 +347,10 @@ class Bodies(Driver[Body]):
             ]
         if group := self._kernel.group_of(body.now.pid):
             members = self._kernel.list_group(group)
-            if body.now.pid == min(filter(self.find, members), default=0):
-                others = [p for p in members if not self.find(p) and p not in self._stand_ins]
+            # A held ghost is in no group of a terminal.
+            reached = [pid for pid in members if (one := self.find(pid)) and not one.now.held]
+            if body.now.pid == min(reached, default=0):
+                others = [p for p in members if p not in reached and p not in self._stand_ins]
                 return [body.now.pid, *others]
         return [body.now.pid]
 

@@ -16,6 +16,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.process import messages
 from ssi.node.process.family import REAPED_S, Family
 from ssi.node.process.lifecycle import ghost as life
+from ssi.node.process.lifecycle.body import on_ghost_kept
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.orders import is_final
 from ssi.node.process.recovery import Recovery
@@ -48,8 +49,10 @@ class HeldGhosts:
     async def hold_all(self, node: int, only: Collection[int] | None = None) -> None:
         """Recreate the ghosts that bodies on `node` have lost, as by this node's reboot."""
         self._ghosts.listing.add(node)
+        found = [ghost.now for pid in only or () if (ghost := self._ghosts.find(pid))]
+        kept = [one.id for one in found if not one.held and one.phase is not life.GhostPhase.KILLED]
         try:
-            for one in await self._family.rpc.ask(node, messages.ListBodies()):
+            for one in await self._family.rpc.ask(node, messages.ListBodies(kept)):
                 is_here = one.pid in self._family.locator.restoring
                 if not is_here and (only is None or one.pid in only):
                     await self._hold(one, node)
@@ -59,9 +62,13 @@ class HeldGhosts:
             self._ghosts.listing.discard(node)
             self._ghosts.changes.notify()
 
-    async def _answer_list(self, _: messages.ListBodies, call: Call) -> list[messages.HoldGhost]:
+    async def _answer_list(
+        self, request: messages.ListBodies, call: Call
+    ) -> list[messages.HoldGhost]:
         """Wait out the moves that are older than the home: their targets know of no home."""
         locator = self._family.locator
+        for kept in filter(None, map(locator.bodies.get, request.kept)):
+            locator.bodies.apply(kept, on_ghost_kept)
         if self._family.rpc.is_coming(call.node):
             moves = Transit.EXPECTED | Transit.RESTORING | Transit.LEAVING | Transit.FROZEN
             for pid in locator.moving:

@@ -88,6 +88,9 @@ class HoldGhost(Request[bool], kind="ghost-hold"):
 class ListBodies(Request[Sequence[HoldGhost]], kind="body-list"):
     """Name the bodies whose ghosts ended with the caller's earlier boot."""
 
+    kept: Sequence[str] = ()
+    """The ghosts that a family's failed move home has left in their places."""
+
 
 # -- to the ghost's node -------------------------------------------------------------------------
 

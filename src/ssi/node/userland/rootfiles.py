@@ -107,13 +107,17 @@ def open_name(name: str) -> contextlib.AbstractContextManager[int]:
     return closing_fd(open_handle(kind, handle[: words * 4], os.O_RDONLY | os.O_NONBLOCK))
 
 
+def open_below(top: int, path: str, flags: int) -> contextlib.AbstractContextManager[int]:
+    """Return a context with a descriptor of a path in which absolute links stay below `top`."""
+    how = struct.pack("=QQQ", flags | os.O_CLOEXEC, 0, _RESOLVE_IN_ROOT)
+    while True:
+        with contextlib.suppress(BlockingIOError):  # a rename has raced with ".."
+            return closing_fd(syscall(_SYS_OPENAT2, top, os.fsencode(path), how, len(how)))
+
+
 def _open_in_root(path: str) -> contextlib.AbstractContextManager[int]:
-    """Return a context with a descriptor of a path in which absolute links stay in the root."""
-    how = struct.pack("=QQQ", os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC, 0, _RESOLVE_IN_ROOT)
     with open_root() as root:
-        while True:
-            with contextlib.suppress(BlockingIOError):  # a rename has raced with ".."
-                return closing_fd(syscall(_SYS_OPENAT2, root, os.fsencode(path), how, len(how)))
+        return open_below(root, path, os.O_RDONLY | os.O_NONBLOCK)
 
 
 def read_configuration(path: str) -> str:

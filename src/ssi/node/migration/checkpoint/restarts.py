@@ -84,6 +84,8 @@ class _Restart(Progress):
     copies: Copies | None = None
     bodies: list[Cell[Body]] = dataclasses.field(default_factory=list)
     """The processes whose PIDs belong to other nodes."""
+    tasks: list[Watched] = dataclasses.field(default_factory=list)
+    """CRIU and its forks, which would wait for ever for a first process that is killed."""
     stage: enum.IntEnum = dataclasses.field(default=ArrivalStage.COMES, kw_only=True)
 
     @property
@@ -102,7 +104,8 @@ class _Restart(Progress):
         if question == Question.HOME and asker == self.pid and parent_of(asker) == self.caller.pid:
             program = criu.restore(self.directory.name, self.pid, is_tree=self.saved.is_tree)
             return make_criu(program, self.directory)
-        if question == Question.CRIU:
+        if question in {Question.CRIU, Question.FORKED}:
+            self.tasks.append(Watched(asker))
             return PluginAnswer(Verdict.CONTINUE)
         if question == Question.READY:
             self.reach(ArrivalStage.READY)
@@ -214,6 +217,8 @@ class Restarts:
             for body in restart.bodies:
                 await self._begin(body)
         except BaseException:
+            for task in restart.tasks if restart.stage < ArrivalStage.READY else ():
+                task.kill()
             restart.reach(ArrivalStage.ENDS)
             for body in restart.bodies:
                 if body.now.is_new:  # the others report their ends to their ghosts
@@ -222,6 +227,8 @@ class Restarts:
         else:
             restart.reach(ArrivalStage.CONTINUES)
         finally:
+            for task in restart.tasks:
+                task.close()
             del self._barrier.moves[restart.directory.name]
             self._locator.end_transit(restart)
 

@@ -53,6 +53,7 @@ class Question(enum.IntEnum):
     FROZEN = 12
     TERMINAL = 13
     SOCKET_FILE = 14
+    FORKED = 15
 
 
 class Verdict(enum.IntEnum):

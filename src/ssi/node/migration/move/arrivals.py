@@ -372,6 +372,9 @@ class Arrivals:
                 self._kernel.raise_usage(arrival.pid, *arrival.spec.usage)
                 self._kernel.hit("arrival-restoring", asker)
                 return PluginAnswer(Verdict.CONTINUE)
+            if question == Question.FORKED:
+                self._descendants.on_fork(arrival, asker)
+                return PluginAnswer(Verdict.CONTINUE)
             if question == Question.FILE:
                 return await self._give_file(arrival, number, asker)
             if question == Question.LOCK:

@@ -71,11 +71,16 @@ class Descendants:
         if any(isinstance(request, SignalBody) for request in ghost.outbox):
             raise self._refuse(pid, "a signal is on its way")
 
+    def on_fork(self, arrival: Arrival, pid: int) -> None:
+        """Give a copy its CPU usage, from which its limits and timers will count."""
+        for member in arrival.descendants:
+            if member.spec.pid == pid:
+                self._kernel.raise_usage(pid, *member.spec.usage)
+
     def on_restored(self, arrival: Arrival) -> None:
         """Follow the held copies."""
         for member in arrival.descendants:
             pid = member.spec.pid
-            self._kernel.raise_usage(pid, *member.spec.usage)
             if member.body:
                 self._bodies.apply(member.body, on_forked, pid, self._kernel.find_start(pid))
 

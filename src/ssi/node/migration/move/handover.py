@@ -65,9 +65,6 @@ class Handover:
     ) -> None:
         """Have the target restore and run the held process; raises SsiError."""
         specs = await self._make_ready(departure)
-        for body in departure.homecomers:
-            # The target gives up these ghosts, and makes held ghosts if the move fails.
-            self._bodies.apply(body, on_home, departure.target)
         departure.save(self._kernel)
         await self.run(departure, lambda _: self._offer(departure, specs, stream, connection))
 
@@ -222,6 +219,9 @@ class Handover:
             await departure.dump.hold()
         else:
             departure.dump.criu.check()
+        for body in departure.homecomers:
+            # The target gives up these ghosts, and makes held ghosts if the move fails.
+            self._bodies.apply(body, on_home, departure.target)
         for spec in specs:
             await stream.send(spec)
         await self._await_ready(departure, stream)

@@ -285,7 +285,7 @@ def _inspect(pid: int, usual: Usual, inside: Insiders, *, to_leave: bool) -> lis
     found += datagrams.find_obstacles(pid, inside, is_frozen=bool(usual.tracer))
     if inside.is_tree:
         found += [*shape.find_obstacles(pid, inside), *terminals.find_obstacles(pid, inside)]
-        found += servers.find_obstacles(pid, inside, to_leave=to_leave)
+        found += servers.find_obstacles(pid, inside)
     return list(dict.fromkeys(found))
 
 

@@ -170,7 +170,7 @@ class Commons:
             ends += _list_ends(directory, inside.holders[path], Side.FIFO, index)
         objects = Objects(ptys, pipes, list(servers.read_all(inside)), ends)
         if objects.bound:
-            servers.keep_permissions(directory)
+            servers.protect_files(directory, objects.bound)
         write_bytes(directory / IMAGE, wire.encode(objects))
         return objects
 

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The FIFOs that only a family has open, such as make's jobserver. Their pipes go along."""
+"""The FIFOs of make's jobservers, whose pipes go along with a family.
+
+Other FIFOs stay: an outsider may open one during the move, and its bytes would be lost.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ import contextlib
 import errno
 import fcntl
 import os
+import re
 import stat
 import struct
 from collections.abc import Collection, Iterator
@@ -21,6 +25,7 @@ from ssi.node.process.insiders import Insiders
 from ssi.node.userland.rootfiles import identify, read_name
 
 _SYS_TEE = 276  # x86-64
+_JOBSERVER = re.compile(r".*/GMfifo\d+")
 _BOTH_ENDS = os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC
 
 
@@ -47,8 +52,8 @@ def list_private(inside: Insiders, foreign: Collection[str]) -> Iterator[str]:
 
 
 def _is_local(path: str, pid: int, fd: int) -> bool:
-    """Return whether a descriptor is of a FIFO of the root whose pipe is in this kernel."""
-    if not path.startswith("/"):
+    """Return whether a descriptor is of a jobserver in the root whose pipe is in this kernel."""
+    if not _JOBSERVER.fullmatch(path):
         return False
     status = Path(f"/proc/{pid}/fd/{fd}").stat()
     is_fifo = stat.S_ISFIFO(status.st_mode)

@@ -4,27 +4,28 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from ssi.common.wire import Natural, Record
 from ssi.node.base import features
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.migration.criu.images import edit
-from ssi.node.migration.obstacles.sockets import UnixSocketInfo, ask_unix, find_clients
+from ssi.node.migration.obstacles.sockets import UnixSocketInfo, ask_unix
 from ssi.node.objects.unix.bound import TCP_LISTEN
 from ssi.node.process.descriptors import is_on_root
 from ssi.node.process.device import duplicated, duplicated_socket
 from ssi.node.process.insiders import Insiders
-from ssi.node.userland.rootfiles import identify
+from ssi.node.userland.rootfiles import identify, open_below
 
 _SIOCUNIXFILE = 0x89E0
 _CREDENTIALS = struct.Struct("=4xII")
-_UNIX, _FILE_PERMISSIONS = 16, 13
+_UNIX, _INODE, _FILE_PERMISSIONS, _DELETED = 16, 2, 13, 15
 """Fields of CRIU's images/fdinfo.proto and sk-unix.proto."""
 
 
@@ -52,29 +53,42 @@ def _linking_file(pid: int, fd: int) -> Iterator[str]:
         yield f"/proc/self/fd/{file}"
 
 
+def _has_name(link: str, name: str, pid: int) -> bool:
+    """Return whether a socket's file still has the name by which CRIU will look for it."""
+    if not name.startswith("/"):
+        return os.readlink(link).endswith(f"/{os.path.normpath(name)}")
+    with (
+        contextlib.suppress(FileNotFoundError, NotADirectoryError),
+        closing_fd(os.open(f"/proc/{pid}/root", os.O_PATH | os.O_CLOEXEC)) as top,
+        open_below(top, name, os.O_PATH | os.O_NOFOLLOW) as named,
+    ):
+        return os.readlink(f"/proc/self/fd/{named}") == os.readlink(link)
+    return False
+
+
 def _describe(pid: int, fd: int, one: UnixSocketInfo) -> str:
     if one.name.startswith("@"):
         return "whose abstract name no other node has" if one.state == TCP_LISTEN else ""
+    if one.kind == socket.SOCK_DGRAM:
+        return "which would lose the datagrams that are sent meanwhile"
     if not features.REBIND:
         return "and this kernel lacks the feature rebind"
     if one.state == TCP_LISTEN and one.unread:
         return "with a client that is not accepted yet"
     with _linking_file(pid, fd) as link:
         is_there = is_on_root(os.readlink(link), Path(link).stat())
-    return "" if is_there else "whose file is removed, or this node's own"
+        is_there = is_there and _has_name(link, one.name, pid)
+    return "" if is_there else "whose file is removed, renamed, or this node's own"
 
 
-def find_obstacles(pid: int, inside: Insiders, *, to_leave: bool) -> Iterator[str]:
+def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
     """Yield the obstacles among the servers of one insider; raises OSError."""
-    for inode, fd, one in _list_bound(pid, inside):
+    for _, fd, one in _list_bound(pid, inside):
         what = f"descriptor {fd} is the Unix socket {one.name}"
         if sharers := inside.find_sharers(pid, [fd])[fd]:
             yield f"{what}, which process {sharers[0][0]} has as well"
         elif reason := _describe(pid, fd, one):
             yield f"{what}, {reason}"
-        elif not to_leave and one.kind == socket.SOCK_DGRAM and find_clients(inode):
-            # CRIU would connect as root, to whatever has the name by then.
-            yield f"{what}, to which a socket is connected by that name"
 
 
 def read_all(inside: Insiders) -> Iterator[Server]:
@@ -88,10 +102,16 @@ def read_all(inside: Insiders) -> Iterator[Server]:
                     yield Server(identify(link), uid, gid, inode)
 
 
-def keep_permissions(directory: Path) -> None:
-    """Keep CRIU from setting the owner and mode of sockets' files, which it does by name."""
+def protect_files(directory: Path, bound: Iterable[Server]) -> None:
+    """Keep CRIU from acting on the names of sockets' files, as root; raises OSError.
+
+    CRIU would set owner and mode, and for a removed file make directories and rename files.
+    """
+    inodes = {server.inode for server in bound}
     for entry in edit(directory, "files.img"):
         for details in entry.inner(_UNIX):
+            if details.number(_INODE) in inodes and details.number(_DELETED):
+                raise OSError(errno.ESTALE, "the file of a Unix socket has just been removed")
             details.drop(_FILE_PERMISSIONS)
 
 

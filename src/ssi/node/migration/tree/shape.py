@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 
 from ssi.node.process.insiders import Insiders
@@ -18,6 +19,8 @@ def find_absent(first: int, locator: Locator) -> Iterator[str]:
 
 
 def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
-    """Yield an obstacle if a descendant could not inherit its session: CRIU would orphan it."""
+    """Yield what a descendant could not inherit when CRIU forks it; raises OSError."""
+    if len({os.readlink(f"/proc/{one}/ns/time") for one in (pid, inside.first)}) > 1:
+        yield "the process has other clocks than the family's first: one of them has moved alone"
     if pid != inside.first and session_of(pid) not in {0, pid, session_of(parent_of(pid))}:
         yield "the process is not in its parent's session, and leads none"

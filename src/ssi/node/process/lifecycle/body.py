@@ -439,6 +439,11 @@ def on_home(body: Body, home: int) -> Body:
     return replace(body, home=home, boot=(0, ""), held=True)
 
 
+def on_ghost_kept(body: Body) -> Body:
+    """A move home has failed before it has cost the body its ghost."""
+    return replace(body, held=False)
+
+
 def on_open(body: Body, fd: int) -> Body:
     """A process here has opened one of the ghost's descriptors."""
     return replace(body, handles={**body.handles, fd: body.handles.get(fd, 0) + 1})
