@@ -170,7 +170,12 @@ def test_a_disk_goes_and_returns_with_its_service(cluster):
     user.finish(1)
     assert not list_blockers(cluster, 2)
     expect(3, "stop node2", "start node3")
+    assert "Read-only" in cluster.try_run(2, "touch", "/srv/held/astray").err
     order(cluster, "uncordon", 2)
     order(cluster, "stop", 3)
     expect(2, "start node3", "stop node3", "start node2")
+    order(cluster, "stop", 2)
+    cluster.snapshot("alone")
+    cluster.restore("alone")
+    cluster.try_run(1, "systemctl", "start", "writer")
     assert cluster.run(1, "ls", "/srv/held") == "", "the service has started without its disk"

@@ -3,11 +3,16 @@
 
 from __future__ import annotations
 
+import time
 from types import SimpleNamespace
 
 from simulation.services.test_cases import SilentDriver, kill
 from simulation.services.world import simulated
+from ssi.node.cluster.state.init import How, SetShutdown, Shutdown, ShutdownPhase
+from ssi.node.cluster.state.program import KeptProgram
 from ssi.node.cluster.state.runs import Verb
+from ssi.node.cluster.state.services import Register
+from ssi.node.cluster.state.slots import Slot
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.services.drain import plan
 
@@ -30,7 +35,7 @@ async def test_a_cordon_keeps_each_kind_and_a_drain_restarts_it_as_foreseen(worl
     assert [world.list_starts(name) for name in "euk"] == [[1]] * 3
     things = plan.list_services(plan.foresee(world.state, 1), 1).values()
     assert sorted(map(str, things)) == [
-        "blocks   service fx (inittab): /etc/inittab.ssi names only node1",
+        "blocks   service fx (inittab): /etc/inittab.ssi names no other working node",
         "restarts service en (inittab), on node2",
         "restarts service serve (keepalive)",
         "restarts service u.service, on node2",
@@ -78,9 +83,11 @@ async def test_a_slow_stop_has_its_whole_time_and_holds_up_no_other_service(worl
     start_unit(world, "slow", "TimeoutStopSec=300", program="stubborn")
     start_unit(world, "quick")
     await world.settle()
+    world.apply(SetShutdown(Shutdown(How.HALT, time.time() + 1e5, "", "", ShutdownPhase.PLANNED)))
     ssid, host = world.ssids[1], SimpleNamespace(on=lambda *_: None, send=lambda _: None)
     driver = SilentDriver(ssid.member, ssid.engine, host, lambda _: ssid.engine.close())
     leaving = world.spawn(driver.run())
+    await world.settle()
     world.set_state(1, NodeState.SHUTDOWN)
     await world.settle(20)
     assert world.list_nodes("quick") == [2]
@@ -88,3 +95,27 @@ async def test_a_slow_stop_has_its_whole_time_and_holds_up_no_other_service(worl
     assert (world.list_nodes("slow"), leaving.done()) == ([1], False)
     await world.settle(40)
     assert (world.list_nodes("slow"), leaving.done()) == ([2], True)
+
+
+@simulated
+async def test_a_service_passes_a_second_cordoned_node(world):
+    world.write_inittab("db:3:service@2>3:u")
+    start_unit(world, "u")
+    for step, node in (world.cordon, 2), (world.cordon, 3), (world.drain, 2):
+        await world.settle()
+        step(node)
+    await world.settle()
+    assert world.list_starts("u") == [2, 1]
+
+
+@simulated
+async def test_a_group_restarts_its_member_on_a_cordoned_node_and_leaves_whole(world):
+    programs = [KeptProgram(name, "serve", (name,), group="g") for name in "ab"]
+    world.apply(Register(programs, [Slot(program=name) for name in "ab"]))
+    await world.settle()
+    world.cordon(1)
+    kill(world, "b")
+    await world.settle()
+    world.drain(1)
+    await world.settle()
+    assert [world.list_starts(name) for name in "ab"] == [[1, 2], [1, 1, 2]]

@@ -97,7 +97,7 @@ class Cordon(Record):
     is_drained: bool = False
     """The node gives up the work that it has, too."""
     rivals: tuple[NodeNumber, ...] = ()
-    """The nodes that have taken work since. A service that prefers one of them is not here."""
+    """The nodes that have had work since. A service that prefers one of them is not here."""
 
 
 class View(Record):
@@ -259,8 +259,11 @@ class SetCordon(Operation[View], kind="cordon"):
         cordons = dict(now.cordons)
         if self.cordon is None:
             cordons.pop(self.node, None)
-        elif self.cordon.is_drained or self.node not in cordons:
+        elif self.cordon.is_drained:
             cordons[self.node] = self.cordon
+        elif self.node not in cordons:
+            working = (node for node in now.members if not now.is_drained(node))
+            cordons[self.node] = Cordon(rivals=tuple(working))
         return _settle(dataclasses.replace(now, cordons=cordons))
 
 

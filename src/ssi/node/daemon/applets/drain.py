@@ -26,6 +26,12 @@ async def run_verb(call: Invocation, verb: str) -> int:
         return await _drain(call, node)
     if node not in call.view.nodes and node not in call.view.cordons:
         raise SsiError(f"node{node} has never been up", hint="`cluster -v` shows the nodes")
+    disks = call.cluster.state.mounts.list_leaving(call.view, node)
+    if verb == "uncordon" and disks and node in call.view.members:
+        raise SsiError(
+            f"node{node} is still handing {disks[0].mount.target} over to its services' new node",
+            hint=f"`cluster drain {node}` waits for that, or names what blocks",
+        )
     await set_cordon(call.cluster, node, Cordon() if verb == "cordon" else None)
     shown = {"node": node, "cordon": call.view.name_cordon(node)}
     return await call.emit(shown, f"node{node} is {verb}ed\n")

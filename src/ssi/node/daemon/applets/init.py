@@ -23,6 +23,7 @@ from ssi.node.daemon.applets.command import (
     command,
 )
 from ssi.node.services.drain.ended import describe
+from ssi.node.services.init.events import wait_handled
 from ssi.node.services.init.inittab import FILE, propose_inittab, read_inittab
 from ssi.node.services.units.orders import propose_enabled
 
@@ -132,6 +133,7 @@ async def _shut_node_down(call: Invocation) -> int:
     cause = f"clusternode_shutdown by user {call.request.uid} on node{call.cluster.node}"
     for are_away in False, True:
         call.endings.take(node, are_away=are_away)  # of an earlier boot
+    await wait_handled(call.cluster, node)
     await call.cluster.commit_state(node, NodeState.SHUTDOWN, cause, timeout_s=COMMIT_S)
     # The services have timeouts of their own.
     await call.cluster.changes.wait_for(lambda: call.view.state_of(node) is not NodeState.SHUTDOWN)

@@ -36,8 +36,10 @@ async def hand_over_disks(cluster: Cluster, local: LocalMounts) -> None:
                 try:
                     # An earlier ssid may have died before it looked for further mounts.
                     if not await local.is_mounted(disk.mount.target):
+                        await local.uncover(disk.mount.target)
                         await local.mount(disk.mount)
                     await local.unmount_disk(disk.mount)
+                    await local.cover(disk.mount.target)
                 except SsiError as error:
                     logger.info("%s stays for now: %s", disk.mount.target, error)
                 else:

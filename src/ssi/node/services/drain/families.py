@@ -11,7 +11,7 @@ from ssi.common.textfile import make_printable
 from ssi.common.tools import BIN
 from ssi.node.base.marks import read_mark
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import has_flag, is_ending, list_pids
+from ssi.node.base.processes import has_flag, list_pids
 from ssi.node.migration.move.members import put_in_order
 from ssi.node.migration.obstacles.threads import has_lost_first
 from ssi.node.process.jobcontrol import parent_of
@@ -43,25 +43,23 @@ def _is_helper(pid: int) -> bool:
     return program in _HELPERS or (top / "cmdline").read_bytes().startswith(_FEED)
 
 
-def is_of_service(pid: int, node: int) -> bool:
-    """Return whether a process is part of a service that `node` runs."""
+def is_of_service(pid: int, node: int, lineages: Collection[int]) -> bool:
+    """Return whether a process is part of one of the `lineages` that `node` runs."""
     mark = read_mark(pid)
-    return mark is not None and mark.node == node
+    return mark is not None and mark.node == node and mark.lineage in lineages
 
 
-def is_work(pid: int, node: int) -> bool:
-    """Return whether a process is neither a helper, nor part of a service that `node` runs."""
-    if mark := read_mark(pid):
-        return mark.node != node and not is_ending(pid)
+def _is_work(pid: int) -> bool:
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        return not _is_helper(pid) and is_users(pid)
+        return not _is_helper(pid) and bool(read_mark(pid) or is_users(pid))
     return has_lost_first(pid)
 
 
-def list_work(node: int, hidden: Collection[int]) -> list[int]:
+def list_work(node: int, lineages: Collection[int], hidden: Collection[int]) -> list[int]:
     """Return the processes that a drain has to move, each after its parent."""
     pids = (pid for pid in list_pids() if origin_of(pid) and pid not in hidden)
-    return put_in_order({pid: parent_of(pid) for pid in pids if is_work(pid, node)}, leader=0)
+    work = (pid for pid in pids if not is_of_service(pid, node, lineages) and _is_work(pid))
+    return put_in_order({pid: parent_of(pid) for pid in work}, leader=0)
 
 
 def list_heads(pids: Collection[int]) -> list[int]:

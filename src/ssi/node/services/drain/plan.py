@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ssi.node.cluster.state.inittab import Entry
+from ssi.node.cluster.state.mounts import FailoverDisk
 from ssi.node.cluster.state.program import Spread
 from ssi.node.cluster.state.runs import Active, Kind, Run
 from ssi.node.cluster.state.state import State
@@ -13,7 +14,7 @@ from ssi.node.cluster.state.view import Cordon, SetCordon
 from ssi.node.services.drain.things import Fate, Thing
 from ssi.node.services.engine import plan
 from ssi.node.services.init.demand import find_entry
-from ssi.node.services.keepalive.demand import is_displaced
+from ssi.node.services.keepalive.demand import is_displaced, list_workers
 from ssi.node.services.units import demand as units
 
 NO_OTHER = "no other node takes work"
@@ -25,10 +26,11 @@ def foresee(state: State, node: int) -> State:
 
 
 def _judge_line(state: State, line: Entry, name: str, node: int) -> Thing | None:
-    if line.where.isdigit():
-        return Thing(Fate.BLOCKS, "service", name, f"/etc/inittab.ssi names only node{node}")
     if not line.is_of_cluster:
-        return None  # the other nodes have their own
+        others = set(plan.list_nodes(state, line)) - {node}
+        if line.where == "all" or not all(map(state.view.is_drained, others)):
+            return None  # the other nodes have their own
+        return Thing(Fate.BLOCKS, "service", name, "/etc/inittab.ssi names no other working node")
     for other in set(plan.list_nodes(state, line)) - {node}:
         return Thing(Fate.RESTARTS, "service", name, node=other)
     return Thing(Fate.BLOCKS, "service", name, NO_OTHER)
@@ -39,7 +41,8 @@ def _judge_slot(state: State, run: Run) -> Thing | None:
         if one.run == run and one.program.spread is not Spread.EACH:
             name = f"{one.program.path} (keepalive)"
             if is_displaced(state, one):
-                return Thing(Fate.RESTARTS, "service", name)
+                first, *more = list_workers(state, one)
+                return Thing(Fate.RESTARTS, "service", name, node=0 if more else first)
             return Thing(Fate.BLOCKS, "service", name, "keepalive would start it on no other node")
     return None
 
@@ -79,11 +82,38 @@ def is_starting(state: State, former: Run) -> bool:
 
 
 def find_failure(state: State, former: Run) -> str:
-    """Return why a unit does not run on its new node, or ""."""
+    """Return why a service does not run on its new node, or ""."""
+    slot = state.keepalive.find(former.name) if former.kind is Kind.SLOT else None
+    if slot and not slot.is_wanted:
+        return "keepalive has given it up; see `spawndaemon -L`"
+    if not former.pending and is_starting(state, former):  # else it is a job, as a timer's
+        return "it has not started on another node yet"
     for node in units.list_unit_nodes(state, former.name) if former.kind is Kind.UNIT else ():
         if (run := units.find_run(state, former.name, node)) and run.state is Active.FAILED:
             return f"it has failed on node{node}; see `systemctl status {former.name}`"
     return ""
+
+
+def _judge_disk(state: State, disk: FailoverDisk) -> Thing:
+    """Unless inittab.ssi names the disk's services, any service of the node may need the disk."""
+    name, other = disk.mount.target, disk.find_successor(state.view)
+    if not other:
+        return Thing(Fate.BLOCKS, "disk", name, "no other node can take it")
+    if not any(line.preferred == list(disk.nodes) for line in state.init.entries):
+        for service in list_services(state, disk.holder).values():
+            if service.node != other:
+                where = ">".join(map(str, disk.nodes))
+                reason = f"{service.name} may not follow it; give the disk's services @{where}"
+                return Thing(Fate.BLOCKS, "disk", name, reason)
+    return Thing(Fate.MOVES, "disk", name, node=other)
+
+
+def list_lineages(state: State, node: int) -> set[int]:
+    """Return the lineages that `node` runs. What an ended service has left is like a user's."""
+    held = (one for one in state.runs.select(state.view) if one.node == node and one.holds)
+    local = (line for line in state.init.entries if not line.is_of_cluster)
+    names = [*((one.kind, one.name) for one in held), *((Kind.ENTRY, line.id) for line in local)]
+    return {plan.lineage_of(*name) for name in names}
 
 
 def list_roles(state: State, node: int) -> Iterator[Thing]:
@@ -97,9 +127,6 @@ def list_roles(state: State, node: int) -> Iterator[Thing]:
             yield Thing(Fate.MOVES, "role", name, node=view.init_node or 0)
     for disk in state.mounts.disks:
         if disk.holder == node and disk.is_held(view):
-            if other := disk.find_successor(view):
-                yield Thing(Fate.MOVES, "disk", disk.mount.target, node=other)
-            else:
-                yield Thing(Fate.BLOCKS, "disk", disk.mount.target, "no other node can take it")
+            yield _judge_disk(foresee(state, node), disk)
     if state.mirror.list_whole(view) == [node]:
         yield Thing(Fate.BLOCKS, "disk", "/", "the mirror has no other whole half")

@@ -30,6 +30,7 @@ from ssi.node.services.drain.ended import Endings
 from ssi.node.services.drain.families import list_heads
 from ssi.node.services.drain.survey import MAX_REASON, Survey
 from ssi.node.services.drain.things import Fate, Thing
+from ssi.node.services.init.events import wait_handled
 from ssi.node.services.leveller.service import Leveller
 
 logger = logging.getLogger(__name__)
@@ -133,6 +134,7 @@ class Drain:
     async def _hand_over(self, report: Report) -> list[Thing]:
         """Give up the init node's role, the services and the disks; return those that stay."""
         cluster, node = self._cluster, self._node
+        await wait_handled(cluster, node)
         roles = await self._survey.list_roles()
         if any(one.fate is Fate.BLOCKS and one.name != "/" for one in roles):
             # The services would start without their disk.

@@ -19,7 +19,7 @@ from ssi.node.process.lineages import Choice, list_chosen
 from ssi.node.services.drain import families, needs, plan
 from ssi.node.services.drain.things import Fate, Thing
 from ssi.node.services.engine.plan import lineage_of
-from ssi.node.services.mounts.kernel import find_user
+from ssi.node.services.mounts.kernel import find_user, is_below, read_mounts
 
 MAX_REASON = 500
 
@@ -33,7 +33,8 @@ class Survey:
     async def list_work(self, skipped: Collection[int] = ()) -> list[int]:
         """Return the processes that have to move, each after its parent."""
         hidden = {*self._space.locator.hidden, *skipped}
-        return await by_own_thread(lambda: families.list_work(self._node, hidden))
+        lineages = plan.list_lineages(self._cluster.state, self._node)
+        return await by_own_thread(lambda: families.list_work(self._node, lineages, hidden))
 
     async def judge_family(self, pid: int) -> Thing | None:
         """Return the fate of a family; None if its first process has ended."""
@@ -70,10 +71,15 @@ class Survey:
 
     async def list_needy(self) -> dict[int, str]:
         """Return the processes of other nodes that use a descriptor of their ghosts here."""
-        pids = self._space.ghosts.pids
+        pids, lineages = (
+            self._space.ghosts.pids,
+            plan.list_lineages(self._cluster.state, self._node),
+        )
 
         def look() -> dict[int, str]:
-            ours = (pid for pid in sorted(pids) if not families.is_of_service(pid, self._node))
+            ours = (
+                pid for pid in sorted(pids) if not families.is_of_service(pid, self._node, lineages)
+            )
             return {pid: reason for pid in ours if (reason := needs.find_of_ghost(pid))}
 
         return await by_own_thread(look)
@@ -85,6 +91,8 @@ class Survey:
 
         def judge(thing: Thing) -> Thing:
             if thing.kind == "disk" and thing.fate is Fate.MOVES:
+                if other := _find_further_mount(self._space.launcher.pid, thing.name):
+                    return Thing(Fate.BLOCKS, "disk", thing.name, f"the mount on {other} uses it")
                 following = (run for run, one in leaving.items() if one.node == thing.node)
                 choices = (Choice(lineage_of(run.kind, run.name)) for run in following)
                 ending = {pid for choice in choices for pid in list_chosen(choice)}
@@ -110,6 +118,13 @@ class Survey:
         names = needs.list_objects(space.launcher.pid, with_sets=with_sets)
         reason = "it is in this node's kernel"
         return things + [Thing(Fate.BLOCKS, "object", name, reason) for name in names]
+
+
+def _find_further_mount(sees: int, target: str) -> str:
+    mounts = read_mounts(sees)
+    devices = {one.device for one in mounts if one.target == target}
+    related = (one for one in mounts if one.device in devices or is_below(one.target, target))
+    return next((one.target for one in related if one.target != target), "")
 
 
 def _describe_connections(connections: Collection[Connection]) -> Iterator[Thing]:

@@ -104,6 +104,8 @@ def is_completed(state: State, entry: Entry, node: int) -> bool:
 
 def concerns(state: State, entry: Entry, node: int) -> bool:
     """Return whether `node` runs an entry, or another node does so for the whole cluster."""
+    if entry.preferred and not list_nodes(state, entry):
+        return False  # no node has its disk
     return entry.is_of_cluster or is_placed(state, entry, node)
 
 

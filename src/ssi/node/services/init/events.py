@@ -29,6 +29,7 @@ logger = logging.getLogger(__name__)
 
 PREFIX = "event."
 COMMIT_S = 10.0
+SCRIPTS_S = 30.0
 PID = Path("/run/ssi/ssid.pid")
 
 SCRIPT = '[ ! -x "$0" ] || exec "$0" "$1"'
@@ -113,3 +114,10 @@ async def follow_keys(cluster: Cluster, jobs: Jobs) -> None:
             key = f"ctrlaltdel.{entry.id}"
             await jobs.wait(await jobs.start_entry(key, entry, None))
             jobs.forget(key)
+
+
+async def wait_handled(cluster: Cluster, node: int) -> None:
+    """Let `node` finish its scripts if it is the init node: the next one would run them again."""
+    await cluster.changes.wait_within(
+        SCRIPTS_S, lambda: cluster.state.view.init_node != node or not cluster.state.view.events
+    )

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import time
 from collections.abc import Awaitable, Callable
 
@@ -118,13 +117,18 @@ class ShutdownDriver:
                     await self._enter_phase(ShutdownPhase.STOPPING)
             else:
                 self._host.send(PhaseReached("stopping"))
-                await self._wait_stopped(self._have_all_stopped, STOPPING_S)
+                await self._wait_stopped(self._have_all_stopped)
                 await self._enter_phase(ShutdownPhase.LEAVING)
 
     async def _wait_time(self, shutdown: Shutdown) -> bool:
-        """Wait until `shutdown` is due; False if the shutdown was cancelled or changed."""
-        changes, left_s = self._cluster.changes, max(0.0, shutdown.time - time.time())
-        return not await changes.wait_within(left_s, lambda: self._shutdown != shutdown)
+        """Wait until `shutdown` is due; False if it, or this node's part in it, has changed."""
+        cluster, left_s = self._cluster, max(0.0, shutdown.time - time.time())
+
+        def has_changed() -> bool:
+            is_init = cluster.state.view.init_node == cluster.node and self._state is NodeState.UP
+            return self._shutdown != shutdown or not is_init
+
+        return not await cluster.changes.wait_within(left_s, has_changed)
 
     async def _enter_phase(self, phase: ShutdownPhase) -> None:
         self._cluster.propose(SetPhase(phase))
@@ -143,7 +147,7 @@ class ShutdownDriver:
 
         await self._wait_stopped(
             lambda: self._state is not NodeState.SHUTDOWN or has_stopped(),
-            STOPPING_S + self._engine.allow_stops_s(),
+            self._engine.allow_stops_s,
         )
         if self._state is NodeState.SHUTDOWN:
             node = self._cluster.node
@@ -161,10 +165,17 @@ class ShutdownDriver:
             and is_through(state, actions=("shutdown",))
         )
 
-    async def _wait_stopped(self, stopped: Callable[[], bool], limit_s: float) -> None:
-        timeout_s = limit_s if limit_s < math.inf else None
-        if not await self._engine.changes.wait_within(timeout_s, stopped):
-            logger.warning("services or entries for the shutdown take over %.0f s", limit_s)
+    async def _wait_stopped(
+        self, stopped: Callable[[], bool], allow_s: Callable[[], float] = lambda: 0
+    ) -> None:
+        """Wait for STOPPING_S beyond `allow_s()`, from the last change of that allowance on."""
+        allowed_s, waited_s = allow_s(), 0.0
+        while not await self._engine.changes.wait_within(STOPPING_S, stopped):
+            if allowed_s != allow_s():
+                allowed_s, waited_s = allow_s(), 0.0
+            elif (waited_s := waited_s + STOPPING_S) > allowed_s:
+                logger.warning("services or entries for the shutdown take over %.0f s", waited_s)
+                return
 
     # -- following the host ------------------------------------------------------------------------
 

@@ -43,7 +43,7 @@ def _list_allowed(instance: Instance, nodes: Sequence[int]) -> set[int]:
     return allowed & {program.favoured, *program.backups} if program.backups else allowed
 
 
-def _list_workers(state: State, instance: Instance) -> set[int]:
+def list_workers(state: State, instance: Instance) -> set[int]:
     """Return the nodes without a cordon that could take an instance, and the rest of its group."""
     found, program = _list_allowed(instance, state.view.workers), instance.program
     for other in state.services.list_instances(state.view):
@@ -60,21 +60,24 @@ def is_displaced(state: State, instance: Instance) -> bool:
     if not instance.is_held or not state.view.is_drained(instance.run.node):
         return False
     may_move = _may_start(state) and instance.program.spread is not Spread.EACH
-    return may_move and bool(_list_workers(state, instance))
+    return may_move and bool(list_workers(state, instance))
 
 
 def _make_vacancy(state: State, instance: Instance) -> Vacancy:
     slot, program, members = instance.slot, instance.program, state.view.members
     allowed = _list_allowed(instance, members)
-    if state.view.cordons:
-        allowed = _list_workers(state, instance) or allowed
+    mates = [mate.name for mate in state.keepalive.mates_of(slot)]
+    runs = state.runs.select(state.view, Kind.SLOT)
+    # A member of a running group restarts beside the others.
+    if state.view.cordons and not any(one.holds and one.name in mates for one in runs):
+        allowed = list_workers(state, instance) or allowed
     siblings = (one.name for one in state.keepalive.slots if one.program == slot.program)
     return Vacancy(
         instance.run,
         allowed,
         preferred=_list_preferred(instance, members),
         rejected=slot.rejected,
-        beside=[mate.name for mate in state.keepalive.mates_of(slot)],
+        beside=mates,
         apart=[] if program.spread is Spread.FREE else list(siblings),
         not_before=slot.wait_until,
         may_have_moved=program.floats and bool(instance.run.pid),

@@ -104,6 +104,7 @@ class MountService:
 
     async def _boot_line(self, line: fstab.FstabLine) -> None:
         if line.nodes and self._cluster.node not in line.nodes:
+            await self._announce(line)
             return
         line = await self.resolve(line)
         mounts = self._cluster.state.mounts
@@ -114,6 +115,15 @@ class MountService:
                 await self.mount_own(line)
         elif shared.target not in mounts.unmounted:
             await self.publish(shared)
+
+    async def _announce(self, line: fstab.FstabLine) -> None:
+        """Enter other nodes' failover disk, whose services must not start here."""
+        # Only a node that has the disk can tell whether it is a cluster's disk.
+        if fstab.fails_over(line) and line.mount.kind not in {"auto", "gfs2"}:
+            mount, mounts = (await self.resolve(line)).mount, self._cluster.state.mounts
+            if not mounts.find_disk(mount.target) and mount.target not in mounts.unmounted:
+                adding = AddDisk(FailoverDisk(mount, line.nodes, line.checks))
+                await self._cluster.commit(adding, timeout_s=COMMIT_S)
 
     async def resolve(self, line: fstab.FstabLine, cwd: str = "/") -> fstab.FstabLine:
         """Return a line whose paths are absolute, and have no links."""
