@@ -115,6 +115,14 @@ _BENCHES = [
             Goal("process of 100 MB: `migrate -w`, pages", "TCP copy into memory", least=0.8),
         ],
     ),
+    Bench("family", [Goal("a family of 10 moves to another node: frozen", most=1.5)]),
+    Bench(
+        "drain",
+        [
+            Goal(f"{name}: longest gap in three drains", most=1, of="difference")
+            for name in ("PostgreSQL", "nginx")
+        ],
+    ),
     Bench(
         "connections",
         [Goal("a server moves: pause of a client of the cluster address", most=PAUSE_RATIO)],

@@ -152,10 +152,10 @@ def start(cluster: Cluster, mib: int, name: str) -> tuple[int, str]:
     return int(cluster.python(1, START, PROGRAM, str(mib), told)), told
 
 
-def measure_bare(cluster: Cluster, pid: int) -> float:
+def measure_bare(cluster: Cluster, pid: int, *, is_tree: bool = False) -> float:
     """Dump and restore a process on node 1; return how long CRIU took."""
     options = [word for word in criu.COMMON if word not in {"--libdir", criu.DIRECTORY}]
-    environment = criu.environment("")
+    environment = criu.environment("", is_tree=is_tree)
     del environment[criu.VARIABLE]
     words = [pid, os.fspath(USERLAND), criu.PROGRAM, environment, options]
     return float(in_ramdisk(cluster, BARE, words))
