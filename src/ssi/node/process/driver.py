@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Concatenate
 
@@ -90,14 +90,17 @@ class Driver(RecordTable[R]):
         """Carry out an effect, or begin to."""
         raise NotImplementedError
 
-    def _then(self, work: Awaitable[object], cell: Cell[R], event: Callable[[R], R]) -> None:
+    def _then(
+        self, work: Coroutine[None, None, object], cell: Cell[R], event: Callable[[R], R]
+    ) -> None:
         """Apply `event` when `work` is done."""
 
         async def finish() -> None:
             await work
             self.apply(cell, event)
 
-        self._tasks.spawn(finish())
+        # A task that is cancelled before its first step never awaits the work.
+        self._tasks.spawn(finish()).add_done_callback(lambda _: work.close())
 
     async def _send(self, cell: Cell[R], send: Send, event: Callable[[R, Send, object], R]) -> None:
         answer = None

@@ -170,6 +170,9 @@ class Ghosts(Driver[Ghost]):
             self.apply(
                 ghost, life.on_connect, ghost.now.start_time or self._kernel.start_of(ghost.now.pid)
             )
+            is_remnant = ghost.now.kind is life.GhostKind.REMNANT
+            if is_remnant and not self._kernel.list_children(request.pid):
+                self.apply(ghost, life.on_alone)  # the report has gone to an earlier ssid
             # A parent that has ended during its child's move has sent the placeholder no notice.
             if (
                 ghost.now.kind is life.GhostKind.PLACEHOLDER

@@ -89,7 +89,12 @@ class Newcomer:
         spec = self.spec
         new = bodies.make(spec.ghost, spec.home, BodyPhase.ARRIVING)
         return dataclasses.replace(
-            new, tty=spec.tty, pinned=spec.pinned, devices=spec.devices, ghost_pid=spec.ghost_pid
+            new,
+            boot=spec.boot,
+            tty=spec.tty,
+            pinned=spec.pinned,
+            devices=spec.devices,
+            ghost_pid=spec.ghost_pid,
         )
 
 

@@ -355,6 +355,9 @@ class Arrivals:
     ) -> PluginAnswer:
         if arrival.copies and arrival.copies.knows(question, number):
             return await arrival.copies.answer(question, number, asker)
+        if question == Question.FORKED and arrival.stage < ArrivalStage.CONTINUES:
+            self._descendants.on_fork(arrival, asker)
+            return PluginAnswer(Verdict.CONTINUE)
         return await self._answer_plugin(arrival, question, number, asker)
 
     async def _answer_plugin(
@@ -371,9 +374,6 @@ class Arrivals:
                 # Before CRIU sets limits and timers of CPU time, which count from the usage.
                 self._kernel.raise_usage(arrival.pid, *arrival.spec.usage)
                 self._kernel.hit("arrival-restoring", asker)
-                return PluginAnswer(Verdict.CONTINUE)
-            if question == Question.FORKED:
-                self._descendants.on_fork(arrival, asker)
                 return PluginAnswer(Verdict.CONTINUE)
             if question == Question.FILE:
                 return await self._give_file(arrival, number, asker)

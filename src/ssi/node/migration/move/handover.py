@@ -150,6 +150,7 @@ class Handover:
             self._kernel.read_usage(pid),
             body.now.ghost_pid if body else 0,
             is_last=member is departure.members[-1],
+            boot=body.now.boot if body else (0, ""),
         )
 
     def list_children(self, departure: Departure, member: Leaver) -> list[Child]:

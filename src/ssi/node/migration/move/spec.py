@@ -75,3 +75,5 @@ class Spec(Record):
     """The PID of the ghost, if `onnode` has started the process, which may have got another."""
     is_last: bool = True
     """No other member of the move follows."""
+    boot: tuple[Natural, str] = (0, "")
+    """The boot of the home that has the ghost: the home may reboot during the move."""

@@ -291,6 +291,7 @@ def on_reclaim(body: Body, new: Body) -> Body:
         body,
         id=new.id,
         home=new.home,
+        boot=new.boot,
         tty=new.tty,
         pinned=new.pinned,
         phase=BodyPhase.ARRIVING,
