@@ -13,7 +13,7 @@ import dataclasses
 import errno
 import signal
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 
 from ssi.common.errors import SsiError
 from ssi.node.base.pids import origin_of
@@ -80,7 +80,7 @@ class Bodies(Driver[Body]):
         self.killed: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
         """The IDs of killed ghosts, whose request for a start may still be on its way."""
         self._is_resumed = self._takes_locks = False
-        self.report_groups: Callable[[int], Awaitable[None]]
+        self.report_groups: Callable[[int], Coroutine[None, None, None]]
         for body in self.cells:
             stand_ins.hold(body.now.parent, body)
         recovery.on_restart.append(lambda: self._on_restart(cluster))
