@@ -97,10 +97,9 @@ def _name_table(directory: Path, pid: int) -> str:
 
 def list_files(directory: Path, pid: int) -> dict[int, tuple[int, int]]:
     """Return the file entry of each descriptor of a process, and the entry's type."""
-    return {
-        entry.number(FD): (entry.number(FD_ID), entry.number(_FD_TYPE))
-        for entry in CriuImage(directory / _name_table(directory, pid)).entries
-    }
+    table = directory / _name_table(directory, pid)
+    entries = CriuImage(table).entries if table.exists() else []  # CRIU writes no empty image
+    return {entry.number(FD): (entry.number(FD_ID), entry.number(_FD_TYPE)) for entry in entries}
 
 
 def find_port(directory: Path, number: int) -> int:
