@@ -28,9 +28,9 @@ from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.rewrite import FileType
 from ssi.node.migration.files.locks import list_locks
 from ssi.node.migration.move.spec import RemoteFile
-from ssi.node.migration.obstacles import sockets
 from ssi.node.objects.relay.relays import Relays
 from ssi.node.objects.relay.saved import SavedSocket, pass_descriptors, path_of
+from ssi.node.objects.unix.peers import ask_unix
 from ssi.node.porter.frames import ObjectKind
 from ssi.node.porter.opened import kind_of
 from ssi.node.process import flocks, positions
@@ -155,7 +155,7 @@ class Files:
         """Return where the far end of a socket is, and write the socket's state to `path`."""
         with duplicated_socket(pid, fd) as near:
             inode = os.fstat(near.fileno()).st_ino
-            halves = sockets.ask_unix(inode).halves
+            halves = ask_unix(inode).halves
             relay = self._relays.find(inode)
             owner = self._find_owner(relay.handle, move, found) if relay and relay.handle else {}
             try:
@@ -289,4 +289,4 @@ def _has_foreign_end(ends: Sequence[tuple[int, int]]) -> bool:
 
 def _find_halves(inodes: dict[int, int], own: Collection[int]) -> Iterator[int]:
     """Yield the descriptors of sockets whose other end another process has."""
-    return (fd for fd, inode in inodes.items() if sockets.ask_unix(inode).is_half(own))
+    return (fd for fd, inode in inodes.items() if ask_unix(inode).is_half(own))

@@ -20,7 +20,7 @@ import termios
 from collections.abc import Iterator
 
 from ssi.node.base.smallfiles import is_readable, read_record
-from ssi.node.migration.obstacles.sockets import ask_unix
+from ssi.node.objects.unix.peers import ask_unix
 from ssi.node.process.device import duplicated_socket
 from ssi.node.process.insiders import Insiders
 

@@ -47,6 +47,7 @@ from ssi.node.migration.tree import servers, shape, terminals
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.devfs.inodes import DIRECTORY
 from ssi.node.objects.mount import CONTROL
+from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix
 from ssi.node.process.confinement import Usual, find_confinements, find_usual
 from ssi.node.process.descriptors import SHARED_MEMORY, is_on_root, list_open
 from ssi.node.process.device import duplicated_socket
@@ -375,13 +376,13 @@ def _find_traced(pid: int) -> Iterator[int]:
 
 def _find_descriptors(pid: int, inside: Insiders, *, to_leave: bool) -> Iterator[str]:
     targets, own = dict(inside.opened[pid]), inside.sockets
-    ends: dict[int, sockets.UnixSocketInfo] = {}
+    ends: dict[int, UnixSocketInfo] = {}
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
             if what := _describe(Path(f"/proc/{pid}/fd/{fd}"), target, inside, to_leave=to_leave):
                 yield f"descriptor {fd} is {what}"
             elif to_leave and target.startswith("socket:"):
-                ends[fd] = sockets.ask_unix(_number(target))
+                ends[fd] = ask_unix(_number(target))
     connected = {fd: end for fd, end in ends.items() if end.peer or end.is_half(own)}
     yield from _find_in_pairs(pid, connected, inside)
     yield from locks.find_obstacles(pid, inside)
@@ -391,9 +392,7 @@ def _number(target: str) -> int:
     return int(target.partition("[")[2].rstrip("]"))
 
 
-def _find_in_pairs(
-    pid: int, ends: Mapping[int, sockets.UnixSocketInfo], inside: Insiders
-) -> Iterator[str]:
+def _find_in_pairs(pid: int, ends: Mapping[int, UnixSocketInfo], inside: Insiders) -> Iterator[str]:
     """Yield the obstacles among a leaving process's ends of socket pairs, given by descriptor."""
     for fd, others in inside.find_sharers(pid, ends).items():
         # The socket's data would go to the moved process, even if another process waits to read.

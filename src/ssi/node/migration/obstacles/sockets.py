@@ -5,32 +5,20 @@ from __future__ import annotations
 
 import os
 import socket
-import struct
 from collections.abc import Collection
 from pathlib import Path
 
-from ssi.common.wire import Value
 from ssi.node.base.caller import read_caller
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
 from ssi.node.base.smallfiles import read_text
-from ssi.node.objects.unix.bound import TCP_LISTEN, list_reports
+from ssi.node.objects.unix.bound import TCP_LISTEN
+from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix, find_clients
 from ssi.node.process.descriptors import list_open
 from ssi.node.process.insiders import Insiders
 
 NETWORK = Path("/proc/net")
 """The tables of this daemon's network name space, which is the userland's."""
-
-_UDIAG_SHOW_NAME = 1
-_UDIAG_SHOW_PEER = 4
-_UDIAG_SHOW_RQLEN = 16
-_SHOW = _UDIAG_SHOW_NAME | _UDIAG_SHOW_PEER | _UDIAG_SHOW_RQLEN
-_UNIX_DIAG_NAME = 0
-_UNIX_DIAG_PEER = 2
-_UNIX_DIAG_RQLEN = 4
-_UNIX_DIAG_SHUTDOWN = 6
-
-_NUMBER = struct.Struct("=I")
 
 _TABLES = {"TCP": "tcp", "TCPv6": "tcp6", "UDP": "udp", "UDPv6": "udp6"}
 
@@ -97,40 +85,6 @@ def _describe_half(socket_: UnixSocketInfo, inside: Insiders, *, to_leave: bool)
     return ""
 
 
-class UnixSocketInfo(Value):
-    """The kernel's description of a Unix socket; all zero for a socket that is gone."""
-
-    kind: int = 0
-    state: int = 0
-    peer: int = 0
-    """The other end's inode, 0 if there is none."""
-    left: bool = False
-    """Whether the socket had another end that has been closed."""
-    name: str = ""
-    halves: int = 0
-    """The halves that are shut, as shutdown() counts them."""
-    unread: int = 0
-
-    def is_half(self, own: Collection[int]) -> bool:
-        """Return whether the other end is not in `own`, or has closed and left data to read.
-
-        The data may be empty messages; and a datagram socket learns of the close by sending.
-        """
-        if self.peer:
-            return self.peer not in own
-        return self.left and bool(self.unread or self.kind != socket.SOCK_STREAM)
-
-
-def find_clients(inode: int) -> set[int]:
-    """Return the Unix sockets of this node that are connected to the socket with `inode`."""
-    peer = _NUMBER.pack(inode)
-    return {
-        one.inode
-        for one in list_reports(_UDIAG_SHOW_PEER)
-        if one.attributes[_UNIX_DIAG_PEER] == peer
-    }
-
-
 def name_owner(inodes: Collection[int]) -> str:
     """Return, in words, a process that has one of these sockets."""
     wanted = {f"socket:[{inode}]" for inode in inodes}
@@ -139,28 +93,3 @@ def name_owner(inodes: Collection[int]) -> str:
         if origin_of(pid) and any(name in wanted for _, name in list_open(pid)):
             return f"process {pid}"
     return "a process of another node"
-
-
-def ask_unix(inode: int) -> UnixSocketInfo:
-    """Return the kernel's description of the Unix socket with `inode`."""
-    for one in list_reports(_SHOW, inode):
-        more = one.attributes
-        peer, unread = (
-            int.from_bytes(more[key][:4], "little") for key in (_UNIX_DIAG_PEER, _UNIX_DIAG_RQLEN)
-        )
-        return UnixSocketInfo(
-            one.kind,
-            one.state,
-            peer,
-            left=bool(more[_UNIX_DIAG_PEER]) and not peer,
-            name=_read_name(more[_UNIX_DIAG_NAME]),
-            halves=int.from_bytes(more[_UNIX_DIAG_SHUTDOWN], "little"),
-            unread=unread,
-        )
-    return UnixSocketInfo()
-
-
-def _read_name(data: bytes) -> str:
-    """Return the name of a socket; an abstract name begins with @."""
-    path = data if data.startswith(b"\0") else data.rstrip(b"\0")
-    return os.fsdecode(path).replace("\0", "@")

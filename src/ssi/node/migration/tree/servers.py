@@ -16,8 +16,8 @@ from ssi.common.wire import Natural, Record
 from ssi.node.base import features
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.migration.criu.images import edit
-from ssi.node.migration.obstacles.sockets import UnixSocketInfo, ask_unix
 from ssi.node.objects.unix.bound import TCP_LISTEN
+from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix
 from ssi.node.process.descriptors import is_on_root
 from ssi.node.process.device import duplicated, duplicated_socket
 from ssi.node.process.insiders import Insiders

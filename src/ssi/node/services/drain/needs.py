@@ -13,8 +13,9 @@ from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import join_masks, read_stat, read_status
 from ssi.node.base.smallfiles import read_text
 from ssi.node.migration.move.descriptors import find_shared
-from ssi.node.migration.obstacles.sockets import ask_unix, name_owner
+from ssi.node.migration.obstacles.sockets import name_owner
 from ssi.node.migration.tree import terminals
+from ssi.node.objects.unix.peers import ask_unix
 from ssi.node.process import flocks
 from ssi.node.process.descriptors import MEMORY, list_open
 from ssi.node.process.insiders import Insiders

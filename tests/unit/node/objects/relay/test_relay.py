@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from ssi.common.errors import ProtocolError
-from ssi.node.migration.obstacles import sockets
 from ssi.node.objects.relay.saved import RCV_SHUTDOWN, SEND_SHUTDOWN, RelayFlag, SavedSocket
+from ssi.node.objects.unix.peers import ask_unix
 
 
 def test_unread_bytes_come_first(tmp_path: Path) -> None:
@@ -66,7 +66,7 @@ def test_halves_of_datagrams_are_shut_again(halves: int) -> None:
         saved = SavedSocket.of(near, halves)
         assert not saved.flags & (RelayFlag.NEAR_ENDED | RelayFlag.OUT_SHUT)
         saved.shut(near.fileno())
-        assert sockets.ask_unix(os.fstat(near.fileno()).st_ino).halves == halves
+        assert ask_unix(os.fstat(near.fileno()).st_ino).halves == halves
         # Messages are the porter's.
         with contextlib.suppress(BrokenPipeError):
             far.send(b"one")
