@@ -292,11 +292,11 @@ def take_place(directory: Path, group: int, session: int) -> None:
     These may differ from the source's, as an orphan gets its own session on another node. CRIU can
     make the task a leader, but refuses most other differences.
     """
-    first = CriuImage(directory / "pstree.img").entries[0]
-    pid = first.number(_PID)
-    # setsid() fails for a group's leader.
-    if first.number(_SESSION) != pid or group == pid:
-        join(directory, pid if first.number(_GROUP) == pid else group, session)
+    for first in list(read(directory, "pstree.img"))[:1]:  # CRIU reports a missing image
+        pid = first.number(_PID)
+        # setsid() fails for a group's leader.
+        if first.number(_SESSION) != pid or group == pid:
+            join(directory, pid if first.number(_GROUP) == pid else group, session)
 
 
 def join(directory: Path, group: int, session: int) -> None:
