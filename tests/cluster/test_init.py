@@ -132,7 +132,7 @@ def test_telinit_tells_of_lines_that_are_none(trio: Cluster) -> None:
     trio.run(1, "sed", "-i", "s/^xx:.*/xx:3:service@all:ssh.service/", "/etc/inittab.ssi")
     result = trio.try_run(1, "telinit", "q")
     assert result.status == 1
-    assert "/etc/inittab.ssi: line 35: no service 'ssh.service'" in result.err
+    assert "/etc/inittab.ssi: line 36: no service 'ssh.service'" in result.err
     denied = trio.try_run(1, "setpriv", "--reuid=nobody", "--clear-groups", "telinit", "q")
     assert denied.status == 77
     assert "only root" in denied.err
