@@ -29,7 +29,13 @@ async def directory(name: str) -> AsyncIterator[Path]:
     try:
         yield made
     finally:
-        shutil.rmtree(made, ignore_errors=True)
+        remove(made)
+
+
+def remove(images: Path) -> None:
+    """Remove a directory of images. A CRIU that is ending may add its statistics meanwhile."""
+    for _ in range(2):
+        shutil.rmtree(images, ignore_errors=True)
 
 
 def make(name: str) -> Path:

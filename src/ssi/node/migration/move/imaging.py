@@ -8,7 +8,6 @@ import errno
 import functools
 import logging
 import os
-import shutil
 import socket
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
@@ -90,15 +89,13 @@ class Criu:
     # -- the images --------------------------------------------------------------------------------
 
     make_directory = staticmethod(capacity.make)
+    remove_directory = staticmethod(capacity.remove)
     list_pending = staticmethod(rewrite.list_pending)
     find_highest = staticmethod(rewrite.find_highest)
     set_clocks = staticmethod(rewrite.set_clocks)
     take_place = staticmethod(rewrite.take_place)
     add_child_signal = staticmethod(rewrite.add_child_signal)
     lifting_signal_limit = staticmethod(rewrite.lifting_signal_limit)
-
-    def remove_directory(self, directory: Path) -> None:
-        shutil.rmtree(directory, ignore_errors=True)
 
     def prepare_images(
         self, pids: Sequence[int], directory: Path, mode: TransferMode, external: Collection[int]
