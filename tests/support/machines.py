@@ -165,12 +165,17 @@ class Machine:
         self._qemu.wait(BOOT_S)
 
     def wait_said(self, text):
-        def has_said():
-            said = self.console.read_text(errors="replace")
-            assert self.is_on and "cannot be a node" not in said, said[-3000:]  # noqa: PT018
-            return text in said
+        """Each output renews the deadline: on a slow host, a boot over the network exceeds it."""
+        said = ""
 
-        wait_until(has_said, f"{self.console} has {text!r}", timeout=BOOT_S)
+        def has_said_more():
+            nonlocal said
+            before, said = said, self.console.read_text(errors="replace")
+            assert self.is_on and "cannot be a node" not in said, said[-3000:]  # noqa: PT018
+            return said != before
+
+        while text not in said:
+            wait_until(has_said_more, f"{self.console} has {text!r}", timeout=BOOT_S)
 
     def wait_login(self, name=None):
         """Wait for the node, or for the system of this name."""
