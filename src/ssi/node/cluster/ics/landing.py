@@ -101,6 +101,8 @@ async def connect(
             await asyncio.get_running_loop().sock_sendall(connection, landing.token)
             # CRIU needs a blocking socket.
             connection.setblocking(True)
-            with contextlib.suppress(PermissionError):  # only root may
-                connection.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, UNDERWAY)
+            # Within one node, these bytes would leave none of tcp_mem to the receiver.
+            if own != other:
+                with contextlib.suppress(PermissionError):  # only root may
+                    connection.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, UNDERWAY)
     return connection
