@@ -103,6 +103,14 @@ SUBSTITUTES = Feature(
     "a command from another node may get another parent and session",
 )
 REBIND = Feature("rebind", _function("unix_rebind"), "a family with a Unix server cannot move")
+NAMES = Feature(
+    "names",
+    Path("/sys/module/kernel/parameters/lineage_names").exists,
+    "a service sees the host name of its present node",
+)
+GATES = Feature(
+    "gates", Path("/dev/gates").exists, "a family that moves may miss a signal or a Unix client"
+)
 
 ALL = (
     # The newest of the patches of gfs2 stands for all: an older package lacks some.
@@ -121,7 +129,9 @@ ALL = (
     FIFOS,
     Feature("sockets", _function("cuse_socket_find"), "another node's Unix socket refuses"),
     REBIND,
+    GATES,
     LOCALHOST,
+    NAMES,
     Feature("terminals", _option("devpts", "first", "0"), "all nodes have a /dev/pts/0"),
     Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),
     Feature("positions", _function("file_hold_pos"), "inherited files are streams on another node"),

@@ -67,6 +67,7 @@ OWN = frozenset(
         "cuse",
         "net",
         "futexes",
+        "gates",
         "notices",
     }
 )
