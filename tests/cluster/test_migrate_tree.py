@@ -8,7 +8,8 @@ import shlex
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import answers, set_fault
+from support.clusters import answers, run_in_ramdisk, set_fault
+from support.families import spoil
 from support.jobs import AWAIT, JOBS, Desk, Job, Tmux
 
 
@@ -209,4 +210,78 @@ def test_a_member_that_has_moved_alone_is_named(trio):
     job.run(1, f"migrate 3 {child} && migrate 2 {child}")
     refusal = job.try_run(1, f"checkpoint --tree -k {job.pid} saved").err
     assert f"{child}: the process has other clocks" in refusal
+    job.finish(1)
+
+
+COUNTER = """
+import os, pathlib, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGRTMIN, signal.SIGRTMIN + 1])
+pathlib.Path("pid").write_text(str(os.getpid()))
+open("ready", "w").close()
+count = 0
+while signal.sigwait([signal.SIGRTMIN, signal.SIGRTMIN + 1]) == signal.SIGRTMIN:
+    count += 1
+print(count - int(open("sent").read()), "signals too many")
+"""
+SENDER = """
+import os, pathlib, signal, time
+pid, count = int(open("pid").read()), 0
+while not os.path.exists("go"):
+    os.kill(pid, signal.SIGRTMIN)
+    count += 1
+    open("sends", "w").close()
+    time.sleep(0.05)
+pathlib.Path("sent").write_text(str(count))
+os.kill(pid, signal.SIGRTMIN + 1)
+"""
+
+
+def test_a_descendant_gets_each_signal_of_its_home_while_it_returns(trio):
+    job = Job(trio, 2, shlex.join(["python3", "-c", COUNTER]), "0 signals too many\n")
+    job.run(1, f"migrate --tree 3 {job.pid}")
+    job.detach(2, shlex.join(["python3", "-c", SENDER]), "errors")
+    wait_until(lambda: "sends" in job.run(1, "ls"), "signals are sent")
+    spoil(trio, 2, "pagemap-*.img")
+    assert job.try_run(1, f"migrate --tree 2 {job.pid}").status == 1
+    job.run(1, f"migrate --tree 2 {job.pid}")
+    assert job.run(1, "cat errors") == ""
+    job.finish(1)
+
+
+LISTENER = """
+import socket
+server = socket.create_server("socket", family=socket.AF_UNIX)
+open("ready", "w").close()
+for _ in range(3):
+    server.accept()[0].send(b"served")
+"""
+LATE_CLIENT = """
+import os, socket, sys, time
+print("waits", flush=True)
+while not os.path.exists("connect"):
+    time.sleep(0.1)
+client = socket.socket(socket.AF_UNIX)
+print("connects", flush=True)
+client.connect("socket")
+print(client.recv(6).decode())
+"""
+
+
+def test_clients_that_connect_late_in_a_move_are_served(trio):
+    def wait_for(word):
+        wait_until(lambda: job.run(1, "cat client?").count(word) == 3, f"each client {word}")
+
+    job = Job(trio, 2, shlex.join(["python3", "-c", LISTENER]))
+    for node in 1, 2, 3:
+        job.detach(node, shlex.join(["python3", "-c", LATE_CLIENT]), f"client{node}")
+    wait_for("waits")
+    there, reached = f"/sysroot{job.directory}", "/run/ssi/public/fault.reached"
+    script = f"""rm -f {reached}; (
+        until [ -e {reached} ]; do sleep 0.1; done; touch {there}/connect
+        until [ $(cat {there}/client? | grep -c connects) = 3 ]; do sleep 0.1; done
+        sleep 0.5; echo >{reached}) </dev/null >/dev/null 2>&1 &"""
+    run_in_ramdisk(trio, 3, script)
+    set_fault(trio, 3, "arrival-ready wait")
+    job.run(1, f"migrate --tree 3 {job.pid}")
+    wait_for("served")
     job.finish(1)

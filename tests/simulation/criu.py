@@ -313,6 +313,7 @@ class Commons:
     """The terminals, FIFOs and servers of families that have none."""
 
     save = returns(Objects())
+    hold_signals = hold_clients = open_gates = returns(None)
     has_newcomer = knows = returns(False)
     release = claim = close = returns_later(None)
 

@@ -25,6 +25,7 @@ from ssi.node.userland.launcher import Launcher, Program
 
 logger = logging.getLogger(__name__)
 
+_ALL_SIGNALS = 2**64 - 1
 PREFIX = "ghost."
 """The prefix of a held ghost's key in the launcher."""
 MOVES_S = 20.0
@@ -95,7 +96,9 @@ class HeldGhosts:
         if not ghosts.get(request.id) and not ghosts.find(pid):
             ghosts.held_ends.forget(pid)
             ghost = ghosts.add(life.Ghost(request.id, pid, node, 0, held=True))
-            program = Program([PROGRAM, str(node), "its-command"], {}, pid=pid, uid=request.uid)
+            # A signal for the body must not kill a ghost that is still starting.
+            argv = [PROGRAM, str(node), "its-command"]
+            program = Program(argv, {}, pid=pid, uid=request.uid, blocked=_ALL_SIGNALS)
             try:
                 await self._launcher.start(key, program, [])
                 ghosts.apply(ghost, life.on_born, self._family.locator.kernel.start_of(pid))

@@ -137,7 +137,10 @@ class Arrivals:
         with (
             on_failure(lambda: self._criu.remove_directory(directory)),
             on_failure(lambda: self._locator.end_transit(move)),
+            on_failure(lambda: self._commons.open_gates(move)),
         ):
+            # Before the dump: the ghosts have time to pass on the signals that they have.
+            self._commons.hold_signals(move, request.descendants)
             members = await self._receive(request, call, directory)
             self._rpc.check_stays()
         arrival = Arrival(
@@ -164,6 +167,8 @@ class Arrivals:
             await self._locator.notify_move(member)
         async with contextlib.AsyncExitStack() as stack:
             if arrival.is_tree:
+                self._commons.hold_signals(arrival.move, arrival.pids)
+                self._commons.hold_clients(arrival.move, arrival.directory)
                 await self._descendants.make_room(arrival)
                 arrival.copies = self._commons.make_copies(arrival.directory)
                 stack.push_async_callback(arrival.copies.close)
@@ -329,6 +334,7 @@ class Arrivals:
         self._family.settle(arrival.pid, continues=continues)
         if arrival.given_up and not continues:
             await self._family.report_lost(arrival.pid, arrival.source)
+        self._commons.open_gates(arrival.move)
         self._barrier.moves.pop(arrival.move, None)
         self._criu.remove_directory(arrival.directory)
 
@@ -401,6 +407,8 @@ class Arrivals:
 
     def _watch_restorer(self, arrival: Arrival, pid: int) -> None:
         arrival.restorer = restorer = self._criu.watch(pid)
+        if arrival.is_tree:  # so CRIU's own signals pass
+            self._commons.hold_signals(arrival.move, [pid])
 
         async def watch() -> None:
             await restorer.ended.wait()

@@ -72,6 +72,7 @@ class Departures:
         self._relays = equipment.relays
         self._handover = Handover(table.family, equipment)
         self._inspection = Inspection(table.locator, equipment, self._handover)
+        self._commons = equipment.commons
         self._dumps = dumps
         self._ics = ics
         self._all: dict[str, Departure] = {}
@@ -263,6 +264,7 @@ class Departures:
 
     def _end(self, departure: Departure) -> None:
         del self._all[departure.move]
+        self._commons.open_gates(departure.move)
         for body in departure.bodies:
             self._bodies.apply(body, on_move_end)
         self._tasks.spawn(self._relays.settle(departure.move, left=departure.continues))

@@ -81,6 +81,9 @@ class Descendants:
         """Follow the held copies."""
         for member in arrival.descendants:
             pid = member.spec.pid
+            if stops := member.spec.stops:
+                # As a placeholder, the copy of a stopped process has its stop still before it.
+                self._kernel.restore_stops(pid, stops, is_placeholder=stops.is_stopped)
             if member.body:
                 self._bodies.apply(member.body, on_forked, pid, self._kernel.find_start(pid))
 

@@ -214,6 +214,8 @@ class Handover:
             connection.close()
         if any(map(self._criu.has_events, watches, watches.values())):
             raise Changed("a watched file has changed (inotify)", number=errno.EAGAIN)
+        if departure.is_tree:
+            self._commons.hold_clients(departure.move, departure.directory)
         await self._check_newcomers(departure)
         self._kernel.hit("departure-sent", departure.dump.criu.pid)
         if departure.goes_home or departure.takes_place:

@@ -15,6 +15,7 @@ from ssi.node.process.descriptors import Descriptor
 from ssi.node.process.family import Child
 from ssi.node.process.lifecycle.ghost import Ghost
 from ssi.node.process.pipes import Pipe
+from ssi.node.process.stops import Stops
 
 
 class RemoteFile(Record):
@@ -77,3 +78,7 @@ class Spec(Record):
     """No other member of the move follows."""
     boot: tuple[Natural, str] = (0, "")
     """The boot of the home that has the ghost: the home may reboot during the move."""
+    unit: str = ""
+    """The unit in whose cgroup the process is."""
+    stops: Stops | None = None
+    """What the parent of a descendant has collected."""

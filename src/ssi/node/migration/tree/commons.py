@@ -9,7 +9,7 @@ import fcntl
 import logging
 import os
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from ssi.common import wire
@@ -21,6 +21,7 @@ from ssi.node.cluster.state.objects import Table
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
 from ssi.node.migration.tree import fifos, servers, terminals
+from ssi.node.migration.tree.gates import GateKind, Gates
 from ssi.node.porter.frames import ObjectKind
 from ssi.node.porter.homes import Homes
 from ssi.node.porter.porter import Porter
@@ -149,6 +150,16 @@ class Commons:
     def __init__(self, cluster: Cluster, porter: Porter) -> None:
         self._homes = Homes(cluster, Table.FIFO)
         self._porter = porter
+        self._gates = Gates()
+        self.open_gates = self._gates.open_all
+
+    def hold_signals(self, move: str, pids: Iterable[int]) -> None:
+        """Let this node's senders of signals wait for `open_gates`."""
+        self._gates.close(move, GateKind.PROCESS, pids)
+
+    def hold_clients(self, move: str, directory: Path) -> None:
+        """Let the clients of a dumped family's Unix sockets wait for `open_gates`."""
+        self._gates.close(move, GateKind.SOCKET, (one.file_inode for one in _load(directory).bound))
 
     def list_fifos(self, inside: Insiders) -> list[str]:
         """Return the paths of the FIFOs that go along; may wait for the root."""

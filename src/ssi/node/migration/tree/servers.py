@@ -15,6 +15,7 @@ from pathlib import Path
 from ssi.common.wire import Natural, Record
 from ssi.node.base import features
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.surviving import surviving
 from ssi.node.migration.criu.images import edit
 from ssi.node.objects.unix.bound import TCP_LISTEN
 from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix
@@ -37,6 +38,7 @@ class Server(Record):
     gid: Natural
     inode: Natural
     """Of the dumped socket."""
+    file_inode: Natural = 0
 
 
 def _list_bound(pid: int, inside: Insiders) -> Iterator[tuple[int, int, UnixSocketInfo]]:
@@ -58,7 +60,8 @@ def _has_name(link: str, name: str, pid: int) -> bool:
     if not name.startswith("/"):
         return os.readlink(link).endswith(f"/{os.path.normpath(name)}")
     with (
-        contextlib.suppress(FileNotFoundError, NotADirectoryError),
+        # The name may lead through a link of /proc, as conmon's does.
+        surviving("find a socket's file", errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EXDEV),
         closing_fd(os.open(f"/proc/{pid}/root", os.O_PATH | os.O_CLOEXEC)) as top,
         open_below(top, name, os.O_PATH | os.O_NOFOLLOW) as named,
     ):
@@ -99,7 +102,7 @@ def read_all(inside: Insiders) -> Iterator[Server]:
                 with _linking_file(pid, fd) as link, duplicated_socket(pid, fd) as mine:
                     ids = mine.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
                     uid, gid = _CREDENTIALS.unpack(ids)
-                    yield Server(identify(link), uid, gid, inode)
+                    yield Server(identify(link), uid, gid, inode, Path(link).stat().st_ino)
 
 
 def protect_files(directory: Path, bound: Iterable[Server]) -> None:

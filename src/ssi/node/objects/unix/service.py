@@ -191,7 +191,10 @@ class UnixSockets:
         async with self._ics.call(node, request) as call:
             connected = await call.receive(Connected)
             if connected is None:
-                if refused := await call.answer():
+                refused = await call.answer()
+                if refused == errno.EREMCHG:  # gates.patch
+                    raise SsiError("the server is moving")
+                if refused:
                     raise Refused(refused)
                 raise NodeLost(f"node{node} has not connected")
             number = secrets.randbits(64)
