@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 import json
+import shlex
+import subprocess
 from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Images, Ssi, make_home
+from support.clusters import Cluster, Images, Ssi, make_home, started
 from support.person import Person
 
 AGE = """
@@ -67,3 +69,21 @@ def test_it_gets_the_programs_and_keeps_what_people_wrote(ssi: Ssi) -> None:
     assert seen.split("\n") == ["mine", "mine", "# mine", "1", "1", "4755", ""]
     ssi("stop")
     assert "renewed" not in ssi.try_("start", "1").err, "once is enough"
+
+
+def test_the_unit_of_autostart_stops_and_starts_its_cluster(ssi):
+    def read(key):
+        (line,) = (one for one in unit.read_text().splitlines() if one.startswith(f"{key}="))
+        return shlex.split(line.partition("=")[2].removeprefix("-"))
+
+    with started(ssi, 2) as cluster:
+        ssi("autostart", "-c", str(cluster.number))
+        wanted = ssi.person.home / ".config/systemd/user/default.target.wants"
+        unit = wanted / f"ssi-{cluster.number}.service"
+        cluster.run(1, "sh", "-c", "echo kept >/srv/word")
+        for key in "ExecStop", "ExecStart":
+            argv = [*ssi.person.prefix, "env", *read("Environment"), *read(key)]
+            subprocess.run(argv, env={"HOME": ssi.person.home}, cwd="/", check=True)
+        assert cluster.run(2, "cat", "/srv/word") == "kept\n"
+        ssi("autostart", "-c", str(cluster.number), "--off")
+        assert not list(wanted.parent.rglob("*.service"))

@@ -61,6 +61,7 @@ COMPLETED = {
     ("web", "cert"): shtab.FILE,
     ("web", "key"): shtab.FILE,
     ("web", "password_file"): shtab.FILE,
+    ("autostart", "cluster"): KEPT,
     ("logs", "cluster"): KEPT,
     ("logs", "nodes"): NODES,
     ("publish", "cluster"): CLUSTERS,

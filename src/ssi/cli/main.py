@@ -67,6 +67,7 @@ GROUPS = {
         "renew": "give real machines a new ssi or kernel",
     },
     "this host": {
+        "autostart": "start a cluster at each boot of this host",
         "doctor": "check this machine's requirements",
         "clean": "remove the leftovers of a crash",
         "completion": "print a shell's completion script",

@@ -88,6 +88,11 @@ def state_dir() -> Path:
     return _xdg("XDG_STATE_HOME", ".local/state") / "ssi"
 
 
+def user_units_dir() -> Path:
+    """The units of this user's systemd."""
+    return _xdg("XDG_CONFIG_HOME", ".config") / "systemd/user"
+
+
 def failed_boot_dir() -> Path:
     """The logs of the last start that failed."""
     return state_dir() / "failed-boot"

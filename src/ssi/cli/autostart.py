@@ -1,0 +1,89 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`ssi autostart`: have systemd start a kept cluster at each boot of this host.
+
+The command writes and enables a user unit. The unit starts the cluster with its last settings,
+starts it again if its supervisor dies, and stops it in order before the host goes down.
+Without `loginctl enable-linger`, a user's units run only while the user is logged in.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sys
+
+from ssi.cli.output import print_line, talk
+from ssi.cli.request import cluster_option
+from ssi.common.errors import SsiError
+from ssi.host.cluster.spec import choose_kept
+from ssi.host.paths import TOP, name_directories, user_units_dir
+
+UNIT = """\
+# Made by `ssi autostart`.
+[Unit]
+Description=SSI cluster {cluster}
+StartLimitIntervalSec=10min
+StartLimitBurst=3
+
+[Service]
+Type=forking
+Environment={variables}
+ExecStart={ssi} start --again --console none -c {cluster}
+ExecStop=-{ssi} stop {cluster}
+Restart=on-failure
+RestartSec=5
+# A start may have to build the images.
+TimeoutStartSec=infinity
+TimeoutStopSec=10min
+# Each process of a node is a process of the host.
+TasksMax=infinity
+# The cluster survives the loss of a node.
+OOMPolicy=continue
+
+[Install]
+WantedBy=default.target
+"""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    cluster_option(parser)
+    parser.add_argument("--off", action="store_true", help="remove the unit")
+
+
+def _quote(word: str) -> str:
+    return json.dumps(word.replace("%", "%%"), ensure_ascii=False)
+
+
+def render_unit(cluster: int) -> str:
+    """Return the unit, for this installation and the caller's directories."""
+    path = os.environ.get("PATH", os.defpath)
+    variables = {**name_directories(), "PYTHONPATH": str(TOP / "src"), "PATH": path}
+    return UNIT.format(
+        cluster=cluster,
+        variables=" ".join(_quote(f"{name}={value}") for name, value in variables.items()),
+        ssi=f"{_quote(sys.executable)} -P -m ssi",
+    )
+
+
+def run(args: argparse.Namespace) -> int:
+    """Write or remove the unit. The user's systemd need not run."""
+    # The unit may have outlived its cluster.
+    cluster = args.cluster if args.off and args.cluster else choose_kept(args.cluster).id
+    unit = user_units_dir() / f"ssi-{cluster}.service"
+    link = unit.parent / "default.target.wants" / unit.name
+    try:
+        link.unlink(missing_ok=True)
+        if args.off:
+            unit.unlink(missing_ok=True)
+            print_line(f"Cluster {cluster} does not start with this host")
+            return 0
+        link.parent.mkdir(parents=True, exist_ok=True)
+        unit.write_bytes(os.fsencode(render_unit(cluster)))
+        link.symlink_to(unit)
+    except OSError as error:
+        raise SsiError(f"{error.filename or unit}: {error.strerror}") from error
+    print_line(f"Cluster {cluster} starts with this host, by {unit}")
+    talk("say `loginctl enable-linger` once, or the cluster runs only while you are logged in")
+    talk(f"`systemctl --user start {unit.stem}` starts the stopped cluster under systemd now")
+    return 0
