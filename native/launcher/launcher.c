@@ -40,6 +40,7 @@
 
 #include "filter.h"
 #include "launcher.h"
+#include "../lib/closed.h"
 #include "../lib/ghostly.h"
 
 enum {
@@ -93,7 +94,7 @@ struct spec {
 	const uint64_t *limits;
 	const gid_t *groups;
 	const uint32_t *numbers;
-	char **argv, **environment, **directory;
+	char **argv, **environment, **directory, **cgroup;
 };
 
 static struct job *jobs;
@@ -347,14 +348,20 @@ static void run(const struct request *request, const struct spec *spec, int *fai
 		execvp(spec->argv[0], spec->argv);
 }
 
-static pid_t fork_as(pid_t pid)
+/* A cgroup is gone if its unit has just ended. */
+static pid_t fork_as(pid_t pid, const char *path)
 {
+	CLOSED const int cgroup = *path ? open(path, O_PATH | O_DIRECTORY | O_CLOEXEC) : -1;
 	struct clone_args args = {
+		.flags = cgroup < 0 ? 0 : CLONE_INTO_CGROUP,
+		.cgroup = cgroup < 0 ? 0 : (uint64_t)cgroup,
 		.exit_signal = SIGCHLD,
 		.set_tid = pid ? (uint64_t)(uintptr_t)&pid : 0,
 		.set_tid_size = pid ? 1 : 0,
 	};
 
+	if (*path && cgroup < 0 && errno != ENOENT)
+		return -1;
 	return (pid_t)syscall(__NR_clone3, &args, sizeof(args));
 }
 
@@ -367,7 +374,7 @@ static void start_process(const struct request *request, const struct spec *spec
 		job->pid = -errno;
 		return;
 	}
-	job->pid = spec->start->flags & LAUNCHER_IN_PLACE ? 0 : fork_as(spec->start->pid);
+	job->pid = spec->start->flags & LAUNCHER_IN_PLACE ? 0 : fork_as(spec->start->pid, spec->cgroup[0]);
 	if (job->pid == 0) {
 		struct failure failure = { .error = 0 };
 
@@ -414,11 +421,13 @@ static void start_job(struct request *request, struct job *job)
 		spec.argv = take_words(&next, end, start->argc);
 	spec.environment = spec.argv ? take_words(&next, end, start->envc) : NULL;
 	spec.directory = spec.environment ? take_words(&next, end, 1) : NULL;
-	if (spec.directory && next == end)
+	spec.cgroup = spec.directory ? take_words(&next, end, 1) : NULL;
+	if (spec.cgroup && next == end)
 		start_process(request, &spec, job);
 	free(spec.argv);
 	free(spec.environment);
 	free(spec.directory);
+	free(spec.cgroup);
 }
 
 static int read_details(struct request *request)

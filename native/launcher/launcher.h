@@ -50,7 +50,8 @@ struct launcher_adopt {
 /*
  * The details follow this structure: `limits` resource limits (two uint64_t each, by number),
  * `groups` groups, `fds` descriptor numbers (uint32_t), then strings that end with a NUL: argv,
- * environment, directory. Details that do not fit the packet come in a memory file, whose descriptor
+ * environment, directory, and the directory of a cgroup, which may be empty.
+ * Details that do not fit the packet come in a memory file, whose descriptor
  * precedes the new process's descriptors. Without argv the new process is a stand-in, a launcher
  * with another process's PID, whose only descriptor is its listening socket.
  */

@@ -130,6 +130,20 @@ def test_a_connection_by_the_nodes_address_blocks_until_it_ends(cluster):
     assert not list_blockers(cluster, 3)
 
 
+def test_a_cordoned_init_node_keeps_its_units_and_gets_no_new_one(cluster):
+    def find(name):
+        return int(cluster.run(1, "systemctl", "show", "-PNodes", name))
+
+    node = find_init(cluster)
+    for name in "early", "late":
+        cluster.run(1, "tee", f"/etc/systemd/system/{name}.service", given=UNIT.encode())
+        cluster.run(1, "systemctl", "start", name)
+        order(cluster, "cordon", node)
+    cluster.run(1, "systemctl", "restart", "early", "late")
+    assert find("early") == node != find("late")
+    cluster.run(1, "systemctl", "stop", "early", "late")
+
+
 def test_a_cordon_outlasts_the_node_and_the_cluster(cluster):
     assert order(cluster, "cordon", 1).out == "node1 is cordoned\n"
     cluster.snapshot("cordoned")
@@ -147,8 +161,8 @@ def test_a_cordon_outlasts_the_node_and_the_cluster(cluster):
 
 WRITER = """\
 [Service]
-ExecStart=/bin/sh -c 'echo start %H >>/srv/held/log; exec sleep infinity'
-ExecStop=/bin/sh -c 'sleep 2; echo stop %H >>/srv/held/log'
+ExecStart=/bin/sh -c 'echo start node${SSI_NODE} >>/srv/held/log; exec sleep infinity'
+ExecStop=/bin/sh -c 'sleep 2; echo stop node${SSI_NODE} >>/srv/held/log'
 """
 HOLD = """
 mkdir /srv/held; mkfs.ext4 -q /srv/held.img 8M

@@ -23,7 +23,7 @@ def duo(ssi):
 @pytest.fixture(scope="module")
 def enter(duo):
     """The words that run a command beside a systemd, which has namespaces of its own on node 2."""
-    unshare = "unshare", "-pfmnuiC", "--kill-child", "--mount-proc"
+    unshare = "unshare", "-pfmnui", "--kill-child", "--mount-proc"
     job = duo.node(2).spawn(*unshare, "sh", "-ec", (PROGRAMS / "oracle.sh").read_text())
 
     def find():

@@ -15,7 +15,7 @@ server = socket.create_server(f"/run/{sys.argv[1]}/socket", family=socket.AF_UNI
 os.symlink(f"{sys.argv[1]}/socket", f"/run/{sys.argv[1]}.new")
 os.rename(f"/run/{sys.argv[1]}.new", f"/run/{sys.argv[1]}.link")
 while True:
-    server.accept()[0].send(os.uname().nodename.encode())
+    server.accept()[0].send(open("/etc/hostname", "rb").read().strip())
 """
 CLIENT = """\
 import os, socket, sys

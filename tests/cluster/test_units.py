@@ -209,7 +209,8 @@ NOTES_SIGNALS = """\
 #!/usr/bin/python3
 import os, signal, socket, time
 def note(number, _):
-    print(signal.Signals(number).name, os.uname().nodename, file=open("/tmp/signals", "a"))
+    node = open("/etc/hostname").read().strip()
+    print(signal.Signals(number).name, node, file=open("/tmp/signals", "a"))
     if number == signal.SIGUSR2 and (heir := os.fork()):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as line:
             line.sendto(b"MAINPID=%d" % heir, os.environ.get("NOTIFY_SOCKET", "/run/ssi/notify"))

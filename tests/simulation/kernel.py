@@ -177,6 +177,8 @@ class Kernel:
     read_total = read_limits = list_inherited = find_for_start = returns(())
     read_usage = returns(((), ()))
     is_fork = returns(False)
+    drop_name = returns(None)
+    read_cgroup = returns("")
     mounts_of = returns(0)
     any_pid = returns(contextlib.nullcontext())
 

@@ -253,7 +253,14 @@ class Userland:
         self._world.processes.all[process.pid].sockets = tuple(name for name, _ in sockets or ())
         return process
 
-    async def load(self, name):
+    async def has_run_out_of_memory(self, _name, **_where):
+        await self._world.pause()
+        return False
+
+    async def keep_host_name(self, _name, node):
+        return node
+
+    async def load(self, name, _named=0):
         await self._world.pause()
         if name in self._world.unreadable:
             self._world.unreadable.remove(name)

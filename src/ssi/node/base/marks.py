@@ -22,7 +22,7 @@ _FLOATS = 1 << 60
 _SERVICE = 1 << 59
 _SESSIONS = 1 << 51
 _OWN_RUN = 1 << 50
-_NODE_AT, _NODE_MASK = 52, 0x7F
+_NODE_AT, _NAMED_AT, _NODE_MASK = 52, 36, 0x7F
 
 KEPT_ALIVE = "keepalive runs the process here (`spawndaemon -U` registers a movable program)"
 A_SERVICE = "the process is part of a service that needs its node (/etc/inittab.ssi names the node)"
@@ -48,6 +48,8 @@ class Mark(Value):
     """The PID of the daemon itself."""
     own_run: bool = False
     """Whether the lineage makes its files of /run in /run/node (run-per-node.patch)."""
+    named: int = 0
+    """The node whose host name the lineage sees on all nodes (lineage-name.patch)."""
 
     @property
     def limit(self) -> int:
@@ -59,6 +61,7 @@ class Mark(Value):
             | (_OWN_RUN if self.own_run else 0)
             | (_SESSIONS if self.sessions else 0)
             | self.node << _NODE_AT
+            | self.named << _NAMED_AT
             | self.lineage
         )
 
@@ -74,6 +77,7 @@ class Mark(Value):
             bool(limit & _SERVICE),
             bool(limit & _SESSIONS),
             own_run=bool(limit & _OWN_RUN),
+            named=limit >> _NAMED_AT & _NODE_MASK,
         )
 
 
@@ -93,6 +97,12 @@ def read_inherited(pid: int) -> Mark | None:
     soft, hard = resource.prlimit(pid, resource.RLIMIT_RTTIME)
     mark = Mark.from_limit(soft)
     return mark and dataclasses.replace(mark, main=hard - soft)
+
+
+def drop_name(pid: int) -> None:
+    """Let a process see the host name of its present node; raises OSError."""
+    if (mark := read_inherited(pid)) and mark.named:
+        mark_process(pid, dataclasses.replace(mark, named=0))
 
 
 def read_mark(pid: int) -> Mark | None:

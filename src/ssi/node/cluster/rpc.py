@@ -12,6 +12,7 @@ from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.request import A, Request
+from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
 
 logger = logging.getLogger(__name__)
@@ -41,6 +42,11 @@ class Rpc:
     def node(self) -> int:
         """This node."""
         return self._cluster.node
+
+    @property
+    def state(self) -> State:
+        """The replicated state, as far as it is known."""
+        return self._cluster.state
 
     @property
     def alive(self) -> set[int]:

@@ -86,6 +86,8 @@ class Births:
                 if above.now.is_for_visitors:
                     program = dataclasses.replace(program, session=True, group=LEADS)
                 await self._open_all(body, descriptors, fds)
+                cgroup = self._bodies.make_cgroup(request.unit)
+                program = dataclasses.replace(program, cgroup=cgroup)
                 await self._bodies.run_program(body, program, fds)
         except OSError as error:
             return StartFailure(error.errno or errno.EIO, str(error.filename or ""))

@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable, Coroutine, Sequence
 
 from ssi.common.errors import SsiError
+from ssi.node.base import cgroups
 from ssi.node.base.pids import origin_of
 from ssi.node.base.surviving import surviving
 from ssi.node.cluster.cluster import Cluster
@@ -266,6 +267,12 @@ class Bodies(Driver[Body]):
         above = await self._stand_ins.use(body, place)
         self.apply(body, life.on_place, above.now.pid)
         return above
+
+    def make_cgroup(self, unit: str) -> str:
+        """Return the cgroup for a process of `unit`, or "" if no such unit runs; raises OSError."""
+        state = self._rpc.state
+        limits = state.runs.find_limits(state.view, unit) if unit else None
+        return "" if limits is None else cgroups.make(unit, limits)
 
     async def run_program(self, body: Cell[Body], program: Program, fds: dict[int, int]) -> None:
         """Start a placed body; `fds` maps its descriptors to ssid's. Raises OSError, SsiError."""

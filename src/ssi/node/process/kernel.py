@@ -8,7 +8,18 @@ import secrets
 import socket
 from pathlib import Path
 
-from ssi.node.base import caller, exits, faults, features, pids, processes, smallfiles, usage
+from ssi.node.base import (
+    caller,
+    cgroups,
+    exits,
+    faults,
+    features,
+    marks,
+    pids,
+    processes,
+    smallfiles,
+    usage,
+)
 from ssi.node.process import (
     confinement,
     descriptors,
@@ -74,6 +85,7 @@ class LocalKernel:
     is_stranger = staticmethod(waking.is_stranger)
     read_caller = staticmethod(caller.read_caller)
     read_limits = staticmethod(caller.read_limits)
+    read_cgroup = staticmethod(cgroups.unit_of)
     read_usage = staticmethod(usage.read_usage)
     read_total = staticmethod(usage.read_total)
     read_stops = staticmethod(stops.read_stops)
@@ -96,6 +108,7 @@ class LocalKernel:
     wake = staticmethod(waking.wake)
     holding = staticmethod(holding.holding)
     restore_stops = staticmethod(stops.restore_stops)
+    drop_name = staticmethod(marks.drop_name)
     raise_usage = staticmethod(usage.raise_usage)
     raise_total = staticmethod(usage.raise_total)
     any_pid = staticmethod(pids.any_pid)

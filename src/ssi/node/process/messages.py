@@ -54,6 +54,8 @@ class StartBody(Request[StartFailure | None], kind="body-start"):
     named: bool
     request: bytes
     """The first part of the command's argv and environment; further parts follow."""
+    unit: str = ""
+    """The unit in whose cgroup the ghost is."""
 
 
 class SignalBody(Request[bool], kind="body-signal"):

@@ -120,6 +120,8 @@ class Program(Value):
     """Further arguments, and variables."""
     substitute: bool = False
     """A stand-in with any PID, for the process `group` (pid-substitute.patch)."""
+    cgroup: str = ""
+    """The directory of the process's cgroup."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -138,7 +140,7 @@ def _pack_start(
     """Return the packet and the details."""
     uid, gid = program.effective or (program.uid, program.gid)
     packed = program.packed or Packed(0, 0, bytearray())
-    last = [*(f"{k}={v}" for k, v in program.environment.items()), program.cwd]
+    last = [*(f"{k}={v}" for k, v in program.environment.items()), program.cwd, program.cgroup]
     if program.session:
         flags |= _Flag.SESSION
     if program.no_new_privileges:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError
 from ssi.common.tools import BIN
-from ssi.node.base import features
+from ssi.node.base import cgroups, features
 from ssi.node.base.libc import LIBC
 from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
@@ -145,6 +145,7 @@ async def enter_userland(node: int, life: str) -> None:
     """
     if is_mounted(USERLAND):
         return
+    mount_once("cgroup2", cgroups.TOP)
     USERLAND.touch()
     await run(
         "unshare",

@@ -31,6 +31,8 @@ EVERY_PORT = 0
 ALL, ALL_IPV4, ALL_IPV6 = "", "0.0.0.0", "::"
 """Wildcards for all cluster addresses, or all addresses of one family."""
 
+PortNumber = Annotated[int, range(1, 2**16)]
+
 
 class Protocol(enum.StrEnum):
     """The protocols that the director balances."""
@@ -44,7 +46,7 @@ class Port:
     """A port of an address of the cluster."""
 
     protocol: Protocol
-    number: Annotated[int, range(1, 2**16)]
+    number: PortNumber
 
     @property
     def may_be_quiet(self) -> bool:
@@ -54,6 +56,9 @@ class Port:
 
 Ports = Mapping[str, tuple[Port, ...]]
 """Ports by address or wildcard."""
+
+NamedPorts = tuple[tuple[PortNumber, NodeNumber], ...]
+"""TCP ports, each with the other node whose host name its unit has."""
 
 
 def share_ports(view: View) -> int:
@@ -71,6 +76,7 @@ class Listening(Record):
     """The ports of processes that are moving away."""
     paths: tuple[str, ...] = ()
     """The Unix sockets in the node's /run."""
+    named: NamedPorts = ()
 
     def __post_init__(self) -> None:
         """Raise ProtocolError if there are too many ports."""
@@ -134,10 +140,11 @@ class Listen(Operation[Listeners], kind="listen"):
     ports: Ports
     leaving: tuple[Port, ...] = ()
     paths: tuple[str, ...] = ()
+    named: NamedPorts = ()
 
     def apply(self, now: Listeners, view: View) -> Listeners:
-        its = Listening(self.node, self.boot, self.ports, self.leaving, self.paths)
-        own = [its] if self.ports or self.leaving or self.paths else []
+        its = Listening(self.node, self.boot, self.ports, self.leaving, self.paths, self.named)
+        own = [its] if self.ports or self.leaving or self.paths or self.named else []
         others = (one for one in now.list_living(view) if one.node != self.node)
         return Listeners((*others, *own), now.watchers)
 

@@ -8,6 +8,7 @@ import enum
 from collections.abc import Callable, Mapping
 
 from ssi.common.wire import Natural, Record
+from ssi.node.cluster.state.listeners import PortNumber
 from ssi.node.cluster.state.view import View
 
 BY_BOOT = 1
@@ -83,6 +84,12 @@ class Run(Record):
     daemonizes: bool = False
     """An assigned run's main process, its Unix time, and whether it may yet fork a successor."""
     restarts: Natural = 0
+    limits: tuple[tuple[str, str], ...] = ()
+    """The files of a unit's cgroup, on each node."""
+    named: Natural = 0
+    """The node whose host name a unit has; 0 for its present node."""
+    ports: tuple[PortNumber, ...] = ()
+    """The TCP ports that such a socket unit has on all addresses."""
 
     @property
     def holds(self) -> bool:
@@ -149,6 +156,12 @@ class Runs(Record):
             and kind in (None, one.kind)
             and boots.get(one.node) == one.boot
         ]
+
+    def find_limits(self, view: View, unit: str) -> tuple[tuple[str, str], ...] | None:
+        """Return the last limits of a unit; None if no node holds the unit."""
+        held = [one.limits for one in self.select(view, Kind.UNIT, unit) if one.holds]
+        # A node reports a unit before it has read the unit's files.
+        return next(filter(None, reversed(held)), ()) if held else None
 
     def are_held(self, view: View, kind: Kind | None = None, node: int | None = None) -> bool:
         """Return whether `node`, or any living node, holds a service of `kind`, or of any kind."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import errno
 import logging
 import os
@@ -82,6 +83,9 @@ class Onnode:
         command = options.command[1:] if options.command[:1] == ["--"] else options.command
         if not command:
             raise UsageError("no command is given", hint=f"{request.name} --help")
+        # A service that asks for a node means that node, with its host name.
+        with contextlib.suppress(ProcessLookupError):
+            self._kernel.drop_name(request.pid)
         return await self._run(request, output, options, command)
 
     async def place(self, request: LocalRequest, output: Output) -> int:
@@ -202,6 +206,7 @@ class Onnode:
             pinned,
             named,
             first,
+            self._kernel.read_cgroup(pid),
         )
         if not may_run and (loss := next(self._find_losses(start, status), None)):
             raise NotStarted(f"the command cannot run on node{ghost.now.node}: {loss}")

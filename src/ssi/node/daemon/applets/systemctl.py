@@ -22,7 +22,7 @@ from ssi.node.services.units import demand, orders
 from ssi.node.services.units.catalog import Catalog, complete_name, is_reached
 from ssi.node.services.units.checks import HONOURED
 from ssi.node.services.units.manager import ControlUnit, ShowUnit
-from ssi.node.services.units.showing import UnitPicture, format_span, format_table, format_time
+from ssi.node.services.units.showing import USE, UnitPicture, format_span, format_table, format_time
 from ssi.node.services.units.syntax import parse_signal
 from ssi.node.services.units.timers import read_zone
 from ssi.node.services.units.unit import Unit
@@ -287,7 +287,8 @@ async def _is_running(call: Invocation) -> int:
 async def _show(call: Invocation) -> int:
     options = call.options
     wanted, blocks = options.property + options.P, []
-    for one in await _look(call, await _load(call, ["default.target"])):
+    shows_use = not wanted or any(key in USE for key in wanted)
+    for one in await _look(call, await _load(call, ["default.target"]), processes=shows_use):
         known = one.list_properties()
         shown = [
             (key, known.get(key, "")) for key in wanted or known if key in known or key in HONOURED

@@ -13,6 +13,7 @@ import os
 from pathlib import Path
 
 from ssi.common.errors import ProtocolError, SsiError
+from ssi.node.base import cgroups
 from ssi.node.base.smallfiles import closing_fd, on_failure
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import close_by_thread, wait_at_most
@@ -159,6 +160,8 @@ class Arrivals:
         await self._locks.check(arrival.locks)
         self._criu.check_room(arrival.pids, arrival.directory)
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
+        if spec.unit:  # the CRIU that a ghost becomes must not count for the unit
+            await asyncio.to_thread(cgroups.leave, spec.unit, pid)
         await self._reap_collected(arrival)
         await self._wait_children(pid)
         # CRIU looks at the process in /proc.
@@ -380,7 +383,7 @@ class Arrivals:
                 # Before CRIU sets limits and timers of CPU time, which count from the usage.
                 self._kernel.raise_usage(arrival.pid, *arrival.spec.usage)
                 self._kernel.hit("arrival-restoring", asker)
-                return PluginAnswer(Verdict.CONTINUE)
+                return await self._enter_cgroup(arrival)
             if question == Question.FILE:
                 return await self._give_file(arrival, number, asker)
             if question == Question.LOCK:
@@ -389,6 +392,16 @@ class Arrivals:
         if asker == arrival.pid:
             return await self._standing.on_question(arrival, question, number)
         return PluginAnswer(Verdict.REFUSED)
+
+    async def _enter_cgroup(self, arrival: Arrival) -> PluginAnswer:
+        """The process has neither its memory nor its descendants yet, so both will count."""
+        try:
+            if cgroup := self._bodies.make_cgroup(arrival.spec.unit):
+                await asyncio.to_thread(cgroups.enter, cgroup, arrival.pid)
+        except OSError as error:
+            logger.warning("move %s: %s has no cgroup: %s", arrival.move, arrival.spec.unit, error)
+            return PluginAnswer(Verdict.REFUSED)
+        return PluginAnswer(Verdict.CONTINUE)
 
     async def _give_file(self, arrival: Arrival, entry: int, asker: int) -> PluginAnswer:
         file = next((one for one in arrival.files if one.entry == entry), None)

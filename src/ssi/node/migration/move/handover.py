@@ -151,6 +151,8 @@ class Handover:
             body.now.ghost_pid if body else 0,
             is_last=member is departure.members[-1],
             boot=body.now.boot if body else (0, ""),
+            unit=self._kernel.read_cgroup(pid),
+            stops=None if member is departure.first else self._kernel.read_stops(pid),
         )
 
     def list_children(self, departure: Departure, member: Leaver) -> list[Child]:

@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from ssi.node.base import features, marks
+from ssi.node.base import cgroups, features, marks
 from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import has_flag, is_ending, join_masks, list_pids, read_status
@@ -362,7 +362,7 @@ def _find_states(pid: int, usual: Usual) -> Iterator[str]:
 
 
 def _find_pause(pid: int) -> Iterator[str]:
-    if "0::/paused\n" in read_record(f"/proc/{pid}/cgroup"):
+    if Path(cgroups.path_of(pid)).name == cgroups.PAUSED:
         yield "`ssi fault pause` has frozen the process"
 
 

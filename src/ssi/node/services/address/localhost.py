@@ -22,6 +22,7 @@ from ssi.node.objects.connections import sockets
 from ssi.node.objects.connections.clients import DEVICE
 from ssi.node.objects.connections.connection import MAPPED, find_node
 from ssi.node.services.address.interface import LOOPBACK, SYSCTL
+from ssi.node.services.address.named import choose_detours
 
 logger = logging.getLogger(__name__)
 
@@ -35,7 +36,7 @@ _LOCALHOST_FULL = 0x4C71
 
 
 class Mark(enum.IntEnum):
-    """What the table says of a port on which a listener may be quiet."""
+    """What the table says of a TCP port. The first three are for listeners that may be quiet."""
 
     TOLD = 1
     """ssid must learn at once of each listener."""
@@ -43,6 +44,9 @@ class Mark(enum.IntEnum):
     """The table has each server."""
     BALANCED = 3
     """A client of the cluster's addresses of one family has no miss here."""
+    NAMED = 4
+    HOSTED = 5
+    """The port's unit has the host name of one node, and runs on another."""
 
 
 class News(Value):
@@ -104,6 +108,8 @@ def render_table(
         for port, node in choose_servers(state, own, address)
     ]
     ports += (port << 16 | mark << 10 | ipv6 << 8 for mark, port, ipv6 in marks)
+    for port, (named, node) in choose_detours(state).items():
+        ports += port << 16 | Mark.NAMED << 10 | named, port << 16 | Mark.HOSTED << 10 | node
     ports.sort()
     reported = state.listeners.find(own, state.view.boot_of(own)).ports
     room = max(0, share_ports(state.view) - sum(map(len, reported.values())))
@@ -154,7 +160,7 @@ class Localhost:
     def update(self, state: State, trusted: Set[int], balanced: Balanced) -> None:
         """Have the kernel's table and routes be as `state` says."""
         nodes = state.view.boots, state.view.init_node, share_ports(state.view)
-        wanted = state.listeners, nodes, state.addresses, trusted, balanced
+        wanted = state.listeners, nodes, state.addresses, trusted, balanced, choose_detours(state)
         if wanted == self._written:
             return
         living = frozenset(state.view.alive)

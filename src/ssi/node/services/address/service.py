@@ -48,6 +48,7 @@ from ssi.node.services.address.interface import add_routes, find_places, prepare
 from ssi.node.services.address.ipvs import LASTS_S, Ipvs
 from ssi.node.services.address.localhost import Balanced, Localhost, News
 from ssi.node.services.address.misses import Misses
+from ssi.node.services.address.named import find_named
 from ssi.node.services.address.ports import (
     PORTS,
     find_fleeting,
@@ -316,6 +317,7 @@ class ClusterAddress:
         reported, most = state.listeners.find(node, boot), share_ports(state.view)
         try:
             ports = find_ports(self._list_addresses())
+            named = find_named(state, node)[:most]
         except OSError:
             return None  # the next round asks again
         self._note_excess(sum(map(len, ports.values())), most)
@@ -325,7 +327,8 @@ class ClusterAddress:
         self._scanned = ports
         ports = merge_ports(ports, reported.ports, frozen, most)
         leaving = {port for its in moving.list_all() if not its.source for port in its.ports}
-        parts = ports, tuple(sorted(leaving)[:most]), tuple(self._paths[: most // PORTS_PER_PATH])
+        paths = tuple(self._paths[: most // PORTS_PER_PATH])
+        parts = ports, tuple(sorted(leaving)[:most]), paths, named
         # An operation that is still on its way may undo what the state says.
         before, self._proposed = self._proposed or reported, Listening(node, boot, *parts)
         return None if reported == before == self._proposed else Listen(node, boot, *parts)

@@ -28,7 +28,7 @@ NOT_STARTED = {SKIPPED, "dependency", "assert"}
 CANNOT_EXECUTE = 203
 
 _CLEAN_SIGNALS = {-signal.SIGHUP, -signal.SIGINT, -signal.SIGTERM, -signal.SIGPIPE}
-_ABNORMAL = {"signal", TIMEOUT, WATCHDOG}
+_ABNORMAL = {"signal", "oom-kill", TIMEOUT, WATCHDOG}
 _FAILURES = {"exit-code", "protocol", "resources", *_ABNORMAL}
 RESTARTS = {
     "no": set[str](),
@@ -425,6 +425,12 @@ def on_main_ended(rules: Rules, status: Status, now: float, code: int | None) ->
     if status.phase is Phase.START:
         return on_done(rules, status, now, "protocol", "the service has ended before READY=1")
     return _enter(rules, status, Phase.RUNNING, now) if status.phase in UP else status
+
+
+def on_out_of_memory(rules: Rules, status: Status, now: float) -> Status:
+    """The kernel has killed the main process for lack of memory."""
+    status = _fail(status, "oom-kill", "the kernel has killed the main process for lack of memory")
+    return on_main_ended(rules, status, now, -signal.SIGKILL)
 
 
 def on_main_lost(rules: Rules, status: Status, now: float) -> Status:

@@ -9,17 +9,16 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError
 from ssi.common.tools import TOOLS
+from ssi.node.base.cgroups import PAUSED, TOP, enter, path_of, remove
 from ssi.node.base.processes import list_userland, read_stat
 from ssi.node.base.waiting import wait_until
-from ssi.node.userland.root import SYSROOT, mount_once
+from ssi.node.userland.root import SYSROOT
 
-TOP = Path("/run/cgroup")
-PAUSED = TOP / "paused"
 FREEZE_S = 20.0
 
 
-def _list_frozen() -> set[int]:
-    return set(map(int, (PAUSED / "cgroup.procs").read_text().split()))
+def _list_paused() -> list[Path]:
+    return list(TOP.rglob(PAUSED))
 
 
 def _is_helper(pid: int) -> bool:
@@ -31,29 +30,33 @@ def _is_helper(pid: int) -> bool:
 
 
 def _gather() -> bool:
-    """Put programs into the frozen group; return whether all were frozen already."""
-    is_done = "frozen 1" in (PAUSED / "cgroup.events").read_text()
-    for pid in set(list_userland()) - _list_frozen():
+    """Put programs into frozen cgroups; return whether all were frozen already."""
+    for paused in _list_paused():  # a process that was ending may have kept an earlier one
+        (paused / "cgroup.freeze").write_text("1")
+    is_done = all("frozen 1" in (one / "cgroup.events").read_text() for one in _list_paused())
+    for pid in list_userland():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            if not _is_helper(pid):
+            own = TOP / path_of(pid)
+            if own.name != PAUSED and not _is_helper(pid):
                 is_done = False
-                (PAUSED / "cgroup.procs").write_text(str(pid))
+                (own / PAUSED).mkdir(exist_ok=True)
+                (own / PAUSED / "cgroup.freeze").write_text("1")
+                enter(own / PAUSED, pid)
     return is_done
 
 
 async def freeze() -> None:
     """Freeze the programs that run now; raises OSError, SsiError."""
-    mount_once("cgroup2", TOP)
-    PAUSED.mkdir(exist_ok=True)
-    (PAUSED / "cgroup.freeze").write_text("1")
     if not await wait_until(_gather, timeout_s=FREEZE_S):
         thaw()
         raise SsiError(f"a process has not left the kernel in {FREEZE_S:.0f} s")
 
 
 def thaw() -> None:
-    """Let the frozen programs go on."""
-    for pid in _list_frozen():
-        with contextlib.suppress(ProcessLookupError):
-            (TOP / "cgroup.procs").write_text(str(pid))
-    (PAUSED / "cgroup.freeze").write_text("0")
+    """Let the frozen programs go on, in their former cgroups."""
+    for paused in _list_paused():
+        for pid in map(int, (paused / "cgroup.procs").read_text().split()):
+            with contextlib.suppress(ProcessLookupError):
+                enter(paused.parent, pid)
+        (paused / "cgroup.freeze").write_text("0")
+        remove(os.fspath(paused.relative_to(TOP)))

@@ -137,7 +137,8 @@ def _name_template(name: str) -> str:
 class Catalog:
     """One look at the units below `root`."""
 
-    def __init__(self, root: Path = Path("/"), *, scripts: bool = True) -> None:
+    def __init__(self, root: Path = Path("/"), *, scripts: bool = True, host: str = "") -> None:
+        self._host = host or os.uname().nodename
         self._scripts = scripts
         self._root = root
         self._entries = {root / top: set(_list(root / top)) for top in DIRECTORIES}
@@ -220,10 +221,10 @@ class Catalog:
 
     @functools.cached_property
     def _facts(self) -> dict[str, str]:
-        host, facts = os.uname(), {}
+        facts = {}
         with contextlib.suppress(OSError):  # any error: only %m needs the file
             facts["m"] = read_text(self._root / "etc/machine-id").strip()
-        return {"H": host.nodename, "l": host.nodename, "v": host.release, **facts}
+        return {"H": self._host, "l": self._host, "v": os.uname().release, **facts}
 
     def _list_drop_ins(self, name: str) -> list[Path]:
         stem, _, kind = name.rpartition(".")

@@ -7,12 +7,13 @@ import dataclasses
 
 from ssi.common.errors import UsageError
 from ssi.node.services.engine.lifecycle import COMMANDS, RESTARTS
-from ssi.node.services.units import conditions, execution, sandbox, sockets, timers
+from ssi.node.services.units import conditions, execution, resources, sandbox, sockets, timers
 from ssi.node.services.units.syntax import parse_flag, parse_signal, parse_span
 from ssi.node.services.units.unit import Unit
 
 HONOURED = {
     *execution.HONOURED,
+    *resources.HONOURED,
     *sandbox.HONOURED,
     *sockets.HONOURED,
     *timers.HONOURED,
@@ -102,7 +103,7 @@ def _check_values(unit: Unit) -> None:
         unit.flag(key)
     _ = unit.timeout("TimeoutStartSec"), unit.timeout("TimeoutStopSec"), unit.triggered
     _ = unit.choice("Restart", *RESTARTS), unit.number("StartLimitBurst", "5"), unit.kill_mode
-    _ = unit.remains, unit.watchdog_s, execution.read_limits(unit)
+    _ = unit.remains, unit.watchdog_s, execution.read_limits(unit), resources.read_limits(unit)
 
 
 def _is_valid(unit: Unit) -> bool:

@@ -4,18 +4,20 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import os
 import secrets
 from collections.abc import Mapping, Sequence
 
 from ssi.common.tools import BIN
+from ssi.node.base import cgroups
 from ssi.node.base.marks import Mark
 from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.engine.rules import ExecLine
 from ssi.node.services.engine.runner import PREFIX
-from ssi.node.services.units import execution
+from ssi.node.services.units import execution, resources
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
@@ -103,6 +105,9 @@ class UnitCommands:
                 else:
                     standard.append(file or await self._open_log(unit, null))
             given = standard if is_inetd else standard + fds
+            if unit.kind == "service":
+                cgroup = cgroups.make(unit.name, resources.read_limits(unit))
+                program = dataclasses.replace(program, cgroup=cgroup)
             return await self._supervisor.start(
                 key, program, given, mark, execution.read_limits(unit)
             )

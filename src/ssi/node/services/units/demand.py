@@ -8,6 +8,7 @@ line names runs only by an order, on the init node.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Iterable
 
 from ssi.node.cluster.state.inittab import Entry, list_services
@@ -23,7 +24,8 @@ _EARLY = Entry("", "", "service", "all", "")
 _NO_LINKS = Links()
 
 
-def _find_line(state: State, unit: str) -> Entry:
+def find_line(state: State, unit: str) -> Entry:
+    """Return the line of inittab.ssi that names `unit`."""
     name = state.units.links.get(unit, _NO_LINKS).beside or unit
     stem = name.rpartition(".")[0]
     lines = [line for line in state.init.entries if line.action == "service"]
@@ -36,9 +38,43 @@ def _find_line(state: State, unit: str) -> Entry:
     return _NO_LINE
 
 
+def _has_begun(state: State, unit: str, node: int) -> bool:
+    """Return whether `node` holds `unit`, or has carried out its present order."""
+    run, order = find_run(state, unit, node), _find_wanted(state, unit)
+    return run is not None and (run.holds or (run.wanted and run.serial == order.serial))
+
+
+def _find_served(state: State, unit: str) -> str:
+    """Return the service of a socket; for any other unit, that unit."""
+    if not unit.endswith(".socket"):
+        return unit
+    return state.units.links.get(unit, _NO_LINKS).beside or unit.removesuffix("socket") + "service"
+
+
+def _avoid_cordon(state: State, unit: str, line: Entry) -> Entry:
+    """A cordoned node keeps the units that it has begun, with their sockets, and gets no others."""
+    view, chosen = state.view, plan.list_nodes(state, line)
+    # Any unit of a node may need the node's disk.
+    has_disk = any(disk.holder in chosen for disk in state.mounts.disks)
+    if view.cordons.keys().isdisjoint(chosen) or has_disk:
+        return line
+    service = _find_served(state, unit)
+    names = [unit, *(name for name in state.units.links if _find_served(state, name) == service)]
+    having = [
+        node
+        for node in (*chosen, *view.members)
+        if not view.is_drained(node) and any(_has_begun(state, name, node) for name in names)
+    ]
+    working = [node for node in (*line.preferred, view.init_node) if node in view.workers]
+    return dataclasses.replace(line, where=f"{[*having, *working, *view.workers, *chosen][0]}>init")
+
+
 def find_where(state: State, unit: str) -> Entry:
-    """Return the line that names the nodes of `unit`."""
-    return _NO_LINE if unit.endswith(".timer") else _find_line(state, unit)
+    """Return a line that names the present nodes of `unit`."""
+    if unit.endswith(".timer"):
+        return _NO_LINE
+    line = find_line(state, unit)
+    return _avoid_cordon(state, unit, line) if state.view.cordons and line.is_of_cluster else line
 
 
 def list_unit_nodes(state: State, unit: str) -> list[int]:
@@ -58,7 +94,7 @@ def is_ready(state: State, node: int) -> bool:
 
 
 def _find_wanted(state: State, unit: str) -> Order:
-    init, line = state.init, _find_line(state, unit)
+    init, line = state.init, find_line(state, unit)
     if not init.level or init.is_going_down:
         return STOP
     if order := state.units.orders.get(unit):

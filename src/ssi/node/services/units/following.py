@@ -6,13 +6,15 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import functools
+import signal
 
-from ssi.node.process.supervision import ServiceProcess, ServiceSupervisor
+from ssi.node.process.supervision import ProcessExit, ServiceProcess, ServiceSupervisor
 from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, Phase
 from ssi.node.services.units import execution
 from ssi.node.services.units.notices import Notice, NotifySocket
 from ssi.node.services.units.standing import UnitStanding
+from ssi.node.services.units.workplace import Workplace
 from ssi.node.userland.inside import in_userland
 
 PID_FILE_S = 0.05
@@ -22,8 +24,13 @@ class Follower:
     """Follows the main process of one unit."""
 
     def __init__(
-        self, standing: UnitStanding, supervisor: ServiceSupervisor, notices: NotifySocket
+        self,
+        standing: UnitStanding,
+        supervisor: ServiceSupervisor,
+        notices: NotifySocket,
+        workplace: Workplace,
     ) -> None:
+        self._workplace = workplace
         self._standing = standing
         self._supervisor = supervisor
         self._notices = notices
@@ -71,12 +78,18 @@ class Follower:
         # The workers of a daemon that has crashed do not succeed it.
         may_go_on = unit.one("PIDFile") or (end.code in {0, None} and not end.is_lost)
         heir = await self._find_heir() if may_go_on and self._standing.status.is_wanted_up else None
+        is_killed = end == ProcessExit(-signal.SIGKILL) and self._standing.status.is_wanted_up
+        lacked_memory = is_killed and await self._workplace.has_run_out_of_memory(
+            unit.name, anywhere=self._standing.floats
+        )
         if self._standing.status.main != pid:
             return
         if heir:
             self._set_main(heir)
         elif end.is_lost:
             self._standing.apply(lifecycle.on_main_lost)
+        elif lacked_memory:
+            self._standing.apply(lifecycle.on_out_of_memory)
         else:
             self._standing.apply(lifecycle.on_main_ended, end.code)
 

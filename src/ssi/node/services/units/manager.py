@@ -16,6 +16,7 @@ from typing import Annotated, Literal
 from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.node.base import faults
+from ssi.node.base.cgroups import Use
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -30,6 +31,7 @@ from ssi.node.services.engine.wants import START
 from ssi.node.services.units import demand, forwarding, triggers
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.notices import Notice, NotifySocket
+from ssi.node.services.units.resources import ask_use
 from ssi.node.services.units.runner import UnitRunner
 from ssi.node.services.units.standing import UnitRun
 from ssi.node.services.units.unit import Unit
@@ -47,6 +49,7 @@ class Shown(wire.Record):
     run: UnitRun
     processes: Sequence[tuple[int, int, str]] = ()
     """The node, the PID and the command line of each process."""
+    use: Use = Use()
 
 
 class ShowUnit(Request[Shown | None], kind="unit-show"):
@@ -113,6 +116,10 @@ class Manager(FrontEnd[UnitRunner]):
         """Deliver the units' notices, until cancelled."""
         await self._changes.wait_for(lambda: self._is_open)
         await self._notices.run()
+
+    def list_held(self) -> list[str]:
+        """Return the units that may have processes."""
+        return [name for name, one in self.runners.items() if one.status.phase not in DOWN]
 
     def close_sockets(self) -> None:
         """A socket's file would keep a leaving node from unmounting the root."""
@@ -207,7 +214,8 @@ class Manager(FrontEnd[UnitRunner]):
         nodes = self._cluster.state.view.members if is_once else [self._cluster.node]
         answers = await self._supervisor.rpc.ask_all(nodes, ListProcesses(runner.choice))
         found = sorted((node, *one) for node, some in answers.items() for one in some)
-        return Shown(runner.run, found[:MOST_SHOWN])
+        use = await ask_use(self._supervisor.rpc, runner.name, nodes)
+        return Shown(runner.run, found[:MOST_SHOWN], use)
 
     async def _answer_list(self, request: ListProcesses, _: Call) -> list[tuple[int, str]]:
         pids = await self._supervisor.lineages.list_running(request.choice)

@@ -19,11 +19,12 @@ from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, SKIPPED, UP, Phase
 from ssi.node.services.engine.runner import DONE, Outcome
 from ssi.node.services.engine.standing import Context
-from ssi.node.services.units import demand
+from ssi.node.services.units import demand, hostnames
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.following import Follower
 from ssi.node.services.units.notices import NOTIFY_SOCKET, NotifySocket
+from ssi.node.services.units.sockets import list_wildcard_ports
 from ssi.node.services.units.standing import UnitRun, UnitStanding
 from ssi.node.services.units.syntax import parse_signal
 from ssi.node.services.units.unit import make_rules
@@ -52,7 +53,7 @@ class UnitRunner(UnitStanding):
         super().__init__(context, run, list_sockets)
         self.fds: list[int] = []
         """A socket unit's sockets, or an instance's connection."""
-        self.follower = Follower(self, context.supervisor, notices)
+        self.follower = Follower(self, context.supervisor, notices, workplace)
         self._notices = notices
         self.workplace = workplace
         self._opening: asyncio.Task[None] | None = None
@@ -95,7 +96,7 @@ class UnitRunner(UnitStanding):
 
     async def reread(self) -> str:
         """Read the unit's files again; return why the unit cannot start, or ""."""
-        unit, its = await self.workplace.load(self.name)
+        unit, its = await self.workplace.load(self.name, self.run.named)
         if not unit.paths or unit.name != self.name:
             return "the unit is masked" if unit.is_masked else "the unit is not found"
         fault = find_fault(unit)
@@ -110,7 +111,14 @@ class UnitRunner(UnitStanding):
         state, node = self._cluster.state, self._cluster.node
         return super()._is_turn() and not demand.must_wait_to_start(state, self.name, node)
 
+    async def _find_named(self) -> int:
+        state, name = self._cluster.state, self.run.parent or self.name
+        if self.run.unit.kind not in {"service", "socket"} or not demand.runs_once(state, name):
+            return 0
+        return await self.workplace.keep_host_name(name, hostnames.choose_first(state, name))
+
     async def _wait_turn(self) -> Outcome:
+        self.update(named=await self._find_named(), ports=())
         if fault := await self.reread():
             return "bad-setting", fault
         cluster, name = self._cluster, self.name
@@ -146,6 +154,8 @@ class UnitRunner(UnitStanding):
         self.fds = await self.workplace.open_sockets(self.run)
         for index, fd in enumerate(self.fds):
             self._supervisor.launcher.keep(f"{self._prefix}{index}", fd)
+        if self.run.named not in {0, self._cluster.node}:
+            self.update(ports=tuple(list_wildcard_ports(self.fds)))
 
     def take_sockets(self) -> None:
         """Take over the sockets that the launcher has kept for this unit."""

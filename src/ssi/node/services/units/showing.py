@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from ssi.common.nodes import fold_nodes
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Value
+from ssi.node.base.cgroups import Use
 from ssi.node.cluster.state.runs import Active
 from ssi.node.services.engine.lifecycle import NOT_STARTED, SUCCESS, Phase
 from ssi.node.services.units import sockets
@@ -18,6 +19,9 @@ from ssi.node.services.units.checks import INVALID, find_fault, list_ignored
 from ssi.node.services.units.manager import Shown
 from ssi.node.services.units.standing import UnitRun
 from ssi.node.services.units.unit import Unit
+
+USE = "TasksCurrent", "MemoryCurrent", "CPUUsageNSec"
+"""The properties for which the nodes must be asked for the unit's processes."""
 
 _WORST_FIRST = (
     Active.FAILED,
@@ -44,6 +48,12 @@ def format_span(seconds: float) -> str:
         if count:
             parts.append(f"{count}{name}")
     return " ".join(parts[:2]) or "0s"
+
+
+def format_bytes(count: int) -> str:
+    """Return a size as systemd prints it."""
+    power = max(0, count.bit_length() - 1) // 10
+    return f"{count * 10 // 1024**power / 10:g}{'BKMGTPE'[power]}"
 
 
 def format_table(rows: Sequence[Sequence[str]]) -> str:
@@ -91,6 +101,23 @@ class UnitPicture(Value):
         nodes = [n for n, one in self.nodes.items() if one.run.status.state is not Active.INACTIVE]
         return fold_nodes(nodes) if nodes else ""
 
+    @property
+    def use(self) -> Use:
+        """What the unit uses on all nodes, if the nodes were asked for its processes."""
+        return sum((one.use for one in self.nodes.values()), Use())
+
+    def _list_use(self) -> Iterator[tuple[str, str]]:
+        def describe(**settings: str) -> str:
+            values = {label: self.run.unit.one(key) for label, key in settings.items()}
+            limits = ", ".join(f"{label}: {value}" for label, value in values.items() if value)
+            return limits and f" ({limits})"
+
+        use = self.use
+        yield "Tasks", str(use.tasks) + describe(limit="TasksMax")
+        yield "Memory", format_bytes(use.memory) + describe(high="MemoryHigh", max="MemoryMax")
+        spent = f"{use.cpu_us / 1e6:.3f}s" if use.cpu_us < 60e6 else format_span(use.cpu_us / 1e6)
+        yield "CPU", spent + describe(quota="CPUQuota", weight="CPUWeight")
+
     def list_properties(self) -> dict[str, str]:
         """Return the properties for `show`: the unit's settings as written, and its state."""
         unit, run, status = self.unit, self.run, self.run.status
@@ -101,8 +128,10 @@ class UnitPicture(Value):
             for name, values in unit.settings.items()
             if not name.startswith(INVALID)
         }
+        used = zip(USE, (self.use.tasks, self.use.memory, self.use.cpu_us * 1000), strict=True)
         return {
             **written,
+            **{key: str(value) if self.use.tasks else "[not set]" for key, value in used},
             "Id": unit.name,
             "Names": unit.name,
             "Description": unit.description,
@@ -149,6 +178,7 @@ class UnitPicture(Value):
         yield "Listen", ", ".join(address for _, address in sockets.list_addresses(unit))
         yield "Main PID", str(status.main or "")
         yield "Status", status.text and f'"{status.text}"'
+        yield from self._list_use() if self.use.tasks else ()
         yield "Ignored", " ".join(list_ignored(unit))
         for node, shown in sorted(self.nodes.items()):
             if len(self.nodes) > 1 and shown.run.status.state is not self.state:

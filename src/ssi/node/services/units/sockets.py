@@ -7,8 +7,11 @@ import contextlib
 import os
 import re
 import socket
+import stat
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from ssi.common.addresses import pack
 from ssi.common.errors import UsageError
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.accounts import find_account
@@ -99,3 +102,12 @@ def remove_files(unit: Unit) -> None:
     for _, text in list_addresses(unit) if unit.flag("RemoveOnStop") else ():
         if text.startswith("/") and Path(text).is_socket():
             Path(text).unlink()
+
+
+def list_wildcard_ports(fds: Iterable[int]) -> Iterator[int]:
+    """Yield the TCP ports on which some of these descriptors listen at all addresses."""
+    for fd in fds:
+        if stat.S_ISSOCK(os.fstat(fd).st_mode):
+            with socket.socket(fileno=os.dup(fd)) as one:
+                if one.proto == socket.IPPROTO_TCP and not any(pack(one.getsockname()[0])):
+                    yield one.getsockname()[1]

@@ -18,7 +18,7 @@ from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, Status
 from ssi.node.services.engine.runner import Runner
 from ssi.node.services.engine.standing import Context, SavedRun
-from ssi.node.services.units import demand
+from ssi.node.services.units import demand, resources
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.unit import Unit, make_rules
 from ssi.node.userland.inside import in_userland
@@ -42,6 +42,9 @@ class UnitRun(SavedRun):
     """The socket unit that has started this instance for one connection."""
     own_run: bool = False
     """Whether the unit runs on several nodes, and so has its files of /run in /run/node."""
+    named: int = 0
+    ports: tuple[int, ...] = ()
+    """As in the report."""
 
 
 class UnitStanding(Runner[UnitRun]):
@@ -75,6 +78,9 @@ class UnitStanding(Runner[UnitRun]):
             now.ok,
             taken=self.run.taken,
             restarts=now.restarts,
+            limits=resources.read_limits(self.run.unit),
+            named=self.run.named,
+            ports=self.run.ports,
         )
 
     def list_operations(self, state: State) -> Iterable[Reported]:
@@ -116,6 +122,7 @@ class UnitStanding(Runner[UnitRun]):
             service=True,
             sessions=sessions,
             own_run=self.run.own_run,
+            named=self.run.named,
         )
 
     def take_main(self, process: ServiceProcess) -> dict[str, object]:

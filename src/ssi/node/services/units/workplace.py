@@ -3,31 +3,59 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import datetime as dt
 
+from ssi.common.addresses import node_name
 from ssi.common.tools import OWN_PATH
+from ssi.node.base import cgroups, features
 from ssi.node.base.scripts import read_script
 from ssi.node.cluster.state.units import Links
 from ssi.node.services.engine.lifecycle import SKIPPED
 from ssi.node.services.engine.runner import DONE, Outcome
-from ssi.node.services.units import execution, forwarding, journal, orders, sockets, stamps, timers
+from ssi.node.services.units import (
+    execution,
+    forwarding,
+    hostnames,
+    journal,
+    orders,
+    sockets,
+    stamps,
+    timers,
+)
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.commands import UnitCommands
 from ssi.node.services.units.conditions import find_unmet
+from ssi.node.services.units.resources import ask_use
 from ssi.node.services.units.standing import UnitRun
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
 
+USE_S = 5.0
+
 
 class Workplace(UnitCommands):
     """The userland, for one unit. The methods raise OSError, SsiError."""
 
-    async def load(self, name: str) -> tuple[Unit, list[str]]:
+    async def has_run_out_of_memory(self, name: str, *, anywhere: bool) -> bool:
+        """Return whether the kernel has killed a process of a unit for lack of memory."""
+        rpc = self._supervisor.rpc
+        nodes = rpc.state.view.members if anywhere else [rpc.node]
+        with contextlib.suppress(TimeoutError):  # a restart must not wait for a silent node
+            return bool((await asyncio.wait_for(ask_use(rpc, name, nodes), USE_S)).killed)
+        return False
+
+    async def keep_host_name(self, name: str, first: int) -> int:
+        """Return the node whose host name a unit has, or 0; a new unit gets that of `first`."""
+        return await in_userland(lambda: hostnames.keep(name, first)) if features.NAMES else 0
+
+    async def load(self, name: str, named: int = 0) -> tuple[Unit, list[str]]:
         """Return a unit as its files have it now, and the names of its socket units."""
 
         def load() -> tuple[Unit, list[str]]:
-            catalog = Catalog()
+            catalog = Catalog(host=node_name(named) if named else "")
             unit = catalog.load(name)
             return unit, catalog.list_sockets(unit)
 
@@ -52,12 +80,13 @@ class Workplace(UnitCommands):
         return DONE
 
     async def clean(self, run: UnitRun) -> None:
-        """Remove the directories and the sockets' files of a unit that has ended."""
+        """Remove the cgroup, the directories and the sockets' files of a unit that has ended."""
 
         def remove() -> None:
             execution.remove_directories(run.unit, restarts=run.status.wanted)
             sockets.remove_files(run.unit)
 
+        cgroups.remove(run.unit.name)
         await in_userland(remove, own_run=run.own_run)
 
     async def write_journal(self, name: str, lines: list[tuple[str, bool]]) -> None:

@@ -9,7 +9,7 @@ from ssi.node.cluster.state.runs import Active, Kind, Run, Verb
 from ssi.node.cluster.state.services import Give, Reported, SetEnabled, SetLevel
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.units import Links
-from ssi.node.cluster.state.view import Coming, NodeState, SetState
+from ssi.node.cluster.state.view import Coming, Cordon, NodeState, SetCordon, SetState
 from ssi.node.services.engine.plan import is_turn
 from ssi.node.services.units import demand
 from support.operations import apply_all
@@ -118,3 +118,18 @@ def test_a_cycle_blocks_no_start() -> None:
     assert waiting()[1]
     members.report("db", 2, Active.ACTIVE)
     assert not waiting()[1]
+
+
+def test_a_cordoned_node_gets_only_the_service_of_a_socket_that_it_has():
+    members = Members()
+    links = dict.fromkeys(["mail.socket", "mail.service", "new.service", "done.service"], Links())
+    members.apply(SetEnabled(dict.fromkeys(links, "2345"), links))
+    members.apply(Reported(Run(Kind.UNIT, "mail.socket", 1, "boot", Active.ACTIVE), once=True))
+    members.report("done", 1, Active.INACTIVE)
+    members.apply(SetCordon(1, Cordon(), 2.0))
+    assert [members.wanted(node) for node in (1, 2)] == [["done", "mail", "mail"], ["new"]]
+    members.report("new", 2, Active.ACTIVE)
+    members.apply(SetCordon(2, Cordon(), 2.0))
+    assert members.wanted(2) == ["new"]
+    members.apply(SetCordon(2, Cordon(is_drained=True), 2.0))
+    assert members.wanted(3) == ["new"]

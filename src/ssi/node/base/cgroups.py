@@ -1,0 +1,133 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's cgroups of units. Each has its unit's name, and competes for the CPU as one process.
+
+The functions raise OSError.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import errno
+import operator
+import os
+import re
+from pathlib import Path
+
+from ssi.common.wire import Natural, Record
+from ssi.node.base.smallfiles import read_record, write_bytes
+from ssi.node.base.surviving import surviving
+
+TOP = Path("/sys/fs/cgroup")
+PAUSED = "paused"
+"""`ssi fault pause` freezes a process in a cgroup of this name below the process's own."""
+
+Limits = tuple[tuple[str, str], ...]
+"""The names and contents of a cgroup's files. "N%" is a share of what the node has."""
+
+_UNLIMITED = {
+    "memory.max": "max",
+    "memory.high": "max",
+    "memory.swap.max": "max",
+    "pids.max": "max",
+    "cpu.max": "max",
+    "cpu.weight": "100",
+}
+
+
+class Use(Record):
+    """What a unit's processes use."""
+
+    tasks: Natural = 0
+    memory: Natural = 0
+    cpu_us: Natural = 0
+    killed: Natural = 0
+    """The processes that the kernel has killed for lack of memory."""
+
+    def __add__(self, other: Use) -> Use:
+        return Use(*map(operator.add, dataclasses.astuple(self), dataclasses.astuple(other)))
+
+
+def path_of(pid: int) -> str:
+    """Return the cgroup of a process, below TOP."""
+    return read_record(f"/proc/{pid}/cgroup").partition("0::/")[2].rstrip("\n")
+
+
+def unit_of(pid: int) -> str:
+    """Return the unit in whose cgroup a process is, or ""."""
+    name = path_of(pid).partition("/")[0]
+    return name if name.endswith(".service") else ""
+
+
+def list_units() -> list[str]:
+    """Return the units that have a cgroup here."""
+    return [name for name in os.listdir(TOP) if name.endswith(".service")]
+
+
+def _resolve(file: str, value: str) -> str:
+    if not value.endswith("%"):
+        return value
+    if file == "pids.max":
+        whole = int(read_record("/proc/sys/kernel/threads-max"))
+    else:
+        whole = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    return str(int(whole * float(value[:-1]) / 100))
+
+
+def set_limits(unit: str, limits: Limits) -> None:
+    """Replace a cgroup's limits. The kernel may first have to write the unit's files out."""
+    wanted = dict(limits)
+    # The CPU controller takes most of the meaning from nice values, so it waits for a need.
+    for controller in {"memory", "pids", *(file.partition(".")[0] for file in wanted)}:
+        write_bytes(TOP / "cgroup.subtree_control", f"+{controller}".encode())
+    for file, value in (_UNLIMITED | wanted).items():
+        if file in wanted or (TOP / unit / file).exists():
+            write_bytes(TOP / unit / file, _resolve(file, value).encode())
+
+
+def make(unit: str, limits: Limits) -> str:
+    """Return the directory of a unit's cgroup; only a new cgroup gets `limits`."""
+    with contextlib.suppress(FileExistsError):
+        (TOP / unit).mkdir()
+        (TOP / unit).chmod(0o755)
+        try:
+            set_limits(unit, limits)
+        except OSError:
+            remove(unit)
+            raise
+    return os.fspath(TOP / unit)
+
+
+def enter(directory: str | Path, pid: int) -> None:
+    """Put a process into a cgroup, which takes some ticks. Only its later memory counts there."""
+    write_bytes(Path(directory, "cgroup.procs"), b"%d" % pid)
+
+
+def leave(unit: str, pid: int) -> None:
+    """Take a process out of a unit's cgroup, if the process is there."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        if unit_of(pid) == unit:
+            enter(TOP, pid)
+
+
+def remove(unit: str) -> None:
+    """Remove a cgroup, unless it has processes."""
+    with surviving("remove a cgroup", errno.ENOENT, errno.EBUSY):
+        (TOP / unit).rmdir()
+
+
+def _read_number(unit: str, file: str, key: str = "") -> int:
+    with surviving("read a cgroup", errno.ENOENT, errno.ENODEV):
+        if found := re.search(rf"(?m)^{key} ?(\d+)$", read_record(TOP / unit / file)):
+            return int(found[1])
+    return 0
+
+
+def read_use(unit: str) -> Use:
+    """Return what a unit uses on this node."""
+    return Use(
+        _read_number(unit, "pids.current"),
+        _read_number(unit, "memory.current"),
+        _read_number(unit, "cpu.stat", "usage_usec"),
+        _read_number(unit, "memory.events", "oom_kill"),
+    )

@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The TCP ports of units that have another node's host name: they follow their units."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+
+from ssi.common.addresses import node_address
+from ssi.node.base import cgroups
+from ssi.node.base.netlink import read_attributes
+from ssi.node.cluster.state.listeners import ALL_IPV4, ALL_IPV6, NamedPorts, Port, Protocol
+from ssi.node.cluster.state.runs import Kind, Run
+from ssi.node.cluster.state.state import State
+from ssi.node.objects.connections import sockets
+
+_INET_DIAG_CGROUP_ID = 21
+
+
+def _list_named(state: State) -> list[Run]:
+    return [one for one in state.runs.select(state.view, Kind.UNIT) if one.holds and one.named]
+
+
+def find_named(state: State, own: int) -> NamedPorts:
+    """Return such ports of node `own`, by the cgroups of its sockets; raises OSError."""
+    names = {}
+    for run in _list_named(state):
+        if run.named != own:
+            with contextlib.suppress(FileNotFoundError):
+                names[(cgroups.TOP / run.name).stat().st_ino] = run.named
+    found = set()
+    wanted = {Protocol.TCP: sockets.LISTENING[Protocol.TCP]}
+    for _, one in sockets.list_all(wanted) if names else ():
+        cgroup = read_attributes(one.attributes).get(_INET_DIAG_CGROUP_ID, b"")
+        named = names.get(int.from_bytes(cgroup, sys.byteorder))
+        if named and one.own in {ALL_IPV4, ALL_IPV6, node_address(own)}:
+            found.add((one.own_port, named))
+    return tuple(sorted(found))
+
+
+def choose_detours(state: State) -> dict[int, tuple[int, int]]:
+    """Return by port the node that clients name, and the node that serves them.
+
+    The named node keeps a port on which it has a server itself.
+    """
+    living = state.listeners.list_living(state.view)
+    found = [(port, named, one.node) for one in living for port, named in one.named]
+    found += ((port, run.named, run.node) for run in _list_named(state) for port in run.ports)
+    servers = state.listeners.find_nodes(state.view, ALL_IPV4) if found else {}
+    return {
+        port: (named, node)
+        for port, named, node in sorted(found, reverse=True)
+        if named not in {node, *servers.get(Port(Protocol.TCP, port), ())}
+    }

@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A unit that runs once keeps the host name of its first node (lineage-name.patch)."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from pathlib import Path
+
+from ssi.common.addresses import node_name
+from ssi.common.errors import UsageError
+from ssi.common.nodes import parse_node
+from ssi.common.textfile import read_text
+from ssi.node.cluster.state.state import State
+from ssi.node.services.units import demand
+
+DIRECTORY = Path("/var/lib/ssi/hostnames")
+OWN = "own"
+"""In place of a name: the unit sees the name of its present node."""
+
+
+def choose_first(state: State, unit: str) -> int:
+    """Return the node on which a boot of the whole cluster would start a unit that runs once.
+
+    Under that node's name, the unit has stored its data before it had a name of its own.
+    """
+    line = demand.find_line(state, unit)
+    if not line.is_of_cluster:
+        return int(line.where)
+    return next(iter(line.preferred), min(state.view.nodes))
+
+
+def keep(unit: str, first: int, directory: Path = DIRECTORY) -> int:
+    """Return the node whose name a unit has, or 0; a unit without a record gets `first`.
+
+    Runs in a thread of `in_userland`; raises OSError, UsageError.
+    """
+    path, name = directory / unit.rpartition(".")[0], ""
+    with contextlib.suppress(FileNotFoundError):
+        name = read_text(path).strip()
+    if name == OWN:
+        return 0
+    if re.fullmatch(r"node\d+", name):
+        return parse_node(name.removeprefix("node"))
+    if name:
+        raise UsageError(f"{path} has {name!r:.40}, and neither a node's name nor {OWN!r}")
+    directory.mkdir(parents=True, exist_ok=True)
+    with path.open("wb", buffering=0) as file:
+        file.write(f"{node_name(first)}\n".encode())
+        os.fsync(file.fileno())
+    return first
