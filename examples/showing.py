@@ -144,6 +144,12 @@ class Showing:
         with self._typing("add", node):
             self.cluster.boot(node)
 
+    def order(self, verb: str, node: int) -> None:
+        """Run a command of `ssi` for `node`, such as `drain`; it must succeed."""
+        with self._typing(verb, node):
+            said = self.cluster.command(verb, str(self.cluster.number), str(node))
+            self._show_output(said.splitlines())
+
     def members(self, node: int) -> list[int]:
         """Return the members of the ring that `node` is in."""
         return list(self.cluster.status()[node]["ring"])

@@ -117,6 +117,25 @@ def test_both_machines_are_installed(machines):
     assert "softdog cannot end" in beta.run("ssi logs 2")
 
 
+WORK = """
+printf '[Service]\\nExecStart=sh -c "hostname >>/root/names; exec sleep infinity"\\nTasksMax=9' \\
+    >/etc/systemd/system/nap.service
+systemctl start nap
+setsid sh -c 'seq 100000 | (until [ -e go ]; do sleep 1; done; wc -l; hostname)' \\
+    </dev/null >counted 2>&1 &
+"""
+
+
+def test_a_drain_empties_a_machine(machines):
+    alpha, beta, _ = machines
+    alpha.run(WORK)
+    beta.run("cluster drain 1")
+    assert beta.run("cat /sys/fs/cgroup/nap.service/pids.max") == "9\n"
+    wanted = "100000\nnode2\nnode1\nnode1\n"
+    wait_until(lambda: beta.run("touch go; cat counted names") == wanted, "the work goes on")
+    beta.run("systemctl stop nap; cluster uncordon 1")
+
+
 def test_outsiders_and_users_reach_neither_the_nodes_nor_the_san(machines):
     alpha, beta, _ = machines
     # From its own address, beta's packet for node 1 takes the plain wire, as an outsider's would.

@@ -22,7 +22,7 @@ def cause(cluster: Cluster, step: Step) -> Operation | None:
         case "crash":
             cluster.crash(node)
         case "stop":
-            return _stop(cluster, node)
+            return _stop(cluster, node, drains=step.drains)
         case "ssid" | "porter":
             _kill(cluster, node, step.kind)
         case "pause":
@@ -46,8 +46,14 @@ def change_network(cluster: Cluster, *words: str) -> None:
     cluster.ssi("net", "-c", str(cluster.number), *words)
 
 
-def _stop(cluster: Cluster, node: int) -> Operation:
+def _stop(cluster: Cluster, node: int, *, drains: bool) -> Operation:
     began = steady_time()
+    if drains:
+        # The node's workers block the drain, and end with the stop.
+        done = cluster.ssi.try_("drain", str(cluster.number), str(node), timeout_s=2 * FOR_EVER_S)
+        if done.status and "blocks" not in done.out:
+            cluster.crash(node)
+            return Operation("stop", "host", began, steady_time(), FAILED, str(done))
     words = "stop", str(cluster.number), str(node), "--json", "-t", f"{FOR_EVER_S:.0f}"
     done = cluster.ssi.try_(*words, timeout_s=2 * FOR_EVER_S)
     has_left = done.status == 0 and not json.loads(done.out)["killed"]

@@ -27,6 +27,11 @@ class Step:
     strength: float
     """From 0 to 1: how long a pause lasts, how many frames are lost, how late they are."""
 
+    @property
+    def drains(self) -> bool:
+        """Whether `ssi drain` precedes a stop; the node then boots with its cordon."""
+        return self.kind == "stop" and self.strength < 0.7
+
 
 def spared_node(seed: int) -> int:
     """Return the node whose daemons live through the run, so that a leak can show."""

@@ -112,6 +112,9 @@ class Run:
             faults.change_network(self._cluster, "heal")
             self._cluster.ssi.has_faults = False
         self._boot({step.node for step in steps if step.kind in DEATHS})
+        for step in steps:
+            if step.drains:
+                self._cluster.ssi("uncordon", str(self._cluster.number), str(step.node))
 
     def _kill_host(self, hosts: dict[str, Host]) -> None:
         """Play a round in which a far host dies."""

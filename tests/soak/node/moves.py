@@ -27,17 +27,17 @@ sys.exit(7)
 
 
 def move_tree(worker: Worker) -> None:
-    """Move random processes of a tree, while they write to each other and end."""
+    """Move a whole tree or random processes of it, while they write to each other and end."""
     # The memory of a process of 20 MB follows after the move.
     megabytes, lines = worker.random.choice([0, 0, 0, 20]), worker.random.randrange(20, 80)
-    targets = worker.choose_nodes(3)
+    targets, is_whole = worker.choose_nodes(3), worker.random.random() < 0.4
     worker.step(f"python3 -m soak.node.tree {megabytes} {lines}")
     with job(sys.executable, "-m", tree.__name__, str(megabytes), str(lines)) as (top, _, out):
         pids = read_pids(out, tree.SIZE)
         worker.step(f"the tree is {pids}, its top {top.pid}")
         for node in targets:
             whom = f"-g {node} {top.pid}", *(f"{node} {pid}" for pid in pids * 2)
-            worker.migrate(worker.random.choice(whom))
+            worker.migrate(f"--tree {node} {top.pid}" if is_whole else worker.random.choice(whom))
             time.sleep(worker.random.uniform(0, 1))
         worker.step("wait for the tree")
         output = out.read().decode(errors="replace")
