@@ -15,6 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include "../lib/closed.h"
@@ -61,6 +62,16 @@ static int begin_file(const char *name)
 		if (signal(ENDS[i], die) == SIG_IGN)
 			(void)signal(ENDS[i], SIG_IGN);
 	return 0;
+}
+
+/* Returns 0 or ENOSPC. A file that fills the disk would make the process's own writes fail. */
+static int check_room(unsigned long long size)
+{
+	struct statvfs disk;
+
+	if (fstatvfs(target, &disk) || !disk.f_blocks)
+		return 0;
+	return size > (geteuid() ? disk.f_bavail : disk.f_bfree) * disk.f_frsize ? ENOSPC : 0;
 }
 
 static int write_file(void)
@@ -113,6 +124,8 @@ static int obey(int connection)
 
 	if (!strncmp(words, SAVED_OPEN, strlen(SAVED_OPEN)))
 		failure = begin_file(words + strlen(SAVED_OPEN));
+	else if (!strncmp(words, SAVED_ROOM, strlen(SAVED_ROOM)))
+		failure = check_room(strtoull(words + strlen(SAVED_ROOM), NULL, 10));
 	else if (!strcmp(words, SAVED_KEEP))
 		failure = keep_file();
 	else

@@ -9,6 +9,7 @@
 #include "../lib/local.h"
 
 #define SAVED_OPEN "open "   /* and a path: begin to write, or to read, that file */
+#define SAVED_ROOM "room "   /* and the number of bytes to come */
 #define SAVED_KEEP "keep"    /* the file is complete */
 #define SAVED_START "start " /* and a PID and a move: make the child to restore into */
 

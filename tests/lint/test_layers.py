@@ -24,7 +24,8 @@ MAY_IMPORT = {
     "web": {"web", "monitor", "host", "common"},
     # A node's code is packed into the ramdisk without any of the host's code.
     "node": {"node", "common"},
-    "manual": {"manual", "node"},
+    "longjob": {"longjob", "common"},
+    "manual": {"manual", "longjob", "node"},
     "provision": {"provision", "node", "host", "common"},
     "testing": {"testing", "host", "common"},
     "cli": {

@@ -50,6 +50,7 @@ open("ready", "w").close()
 while not os.path.exists("go"):
     time.sleep(0.1)
 assert not select.select([counter], [], [], 0)[0]
+assert os.waitpid(child, os.WUNTRACED | os.WNOHANG) == (0, 0)
 os.kill(child, signal.SIGCONT)
 client = socket.socket(socket.AF_UNIX)
 client.connect("socket")

@@ -18,12 +18,12 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ssi.cli.output import print_json, print_line
+from ssi.common.durations import SECOND_US, parse_duration_us
 from ssi.common.errors import UsageError
 from ssi.common.logline import LogLine, render_time
 from ssi.common.nodes import parse_nodes
 from ssi.host.cluster.history import ClusterLogs, choose_logs
 from ssi.host.cluster.spec import parse_cluster
-from ssi.host.durations import SECOND_US, parse_duration_us
 from ssi.host.paths import CHARTER
 
 INTERRUPTED = 128 + signal.SIGINT

@@ -8,6 +8,7 @@ import sys
 import textwrap
 from pathlib import Path
 
+from ssi.longjob import command as longjob
 from ssi.manual.page import Sections, add_parser, read_texts, write_pages
 from ssi.node.daemon.applets.command import PARSERS
 
@@ -29,7 +30,7 @@ def describe_header(header: str) -> Sections:
 def list_pages(header: Path) -> dict[str, Sections]:
     """Return all pages. A command that only the root's scripts call has no text, and no page."""
     pages = read_texts("node.toml")
-    for name, make_parser in PARSERS.items():
+    for name, make_parser in {**PARSERS, "longjob": longjob.make_parser}.items():
         if text := pages.get(f"{name}.1"):
             pages[f"{name}.1"] = add_parser(text, make_parser())
     pages["libssi.3"] = describe_header(header.read_text(encoding="utf-8")) | pages["libssi.3"]

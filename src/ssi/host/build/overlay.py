@@ -46,8 +46,9 @@ def list_overlay(recipe: Recipe) -> Iterator[tuple[Path, str]]:
     for top in (COMMON_TREE, recipe.tree):
         for path in list_files(top):
             yield path, os.fspath(path.relative_to(top))
-    monitor = (path for name in ("monitor", "top") for path in list_files(TOP / "src/ssi" / name))
-    for path in (*list_software(), *monitor):
+    packages = "longjob", "monitor", "top"
+    programs = (path for name in packages for path in list_files(TOP / "src/ssi" / name))
+    for path in (*list_software(), *programs):
         yield path, f"{OURS}/{path.relative_to(TOP)}"
 
 

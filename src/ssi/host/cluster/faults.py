@@ -7,11 +7,11 @@ import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated
 
+from ssi.common.durations import SECOND_US, UNITS_US, parse_duration_us
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.hostmessages import NodeFaults
 from ssi.common.nodes import NodeNumber, parse_node
 from ssi.host.cluster.answers import ControlAnswer
-from ssi.host.durations import SECOND_US, UNITS_US, parse_duration_us
 from ssi.host.net.faults import (
     LONGEST_DELAY_US,
     FaultChange,

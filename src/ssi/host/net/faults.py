@@ -9,11 +9,11 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Annotated, Any, Self
 
 from ssi.common import wire
+from ssi.common.durations import parse_duration_us
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.hostmessages import NodeOrZero
 from ssi.common.nodes import NodeNumber, fold_nodes, parse_node, parse_nodes
 from ssi.common.tagged import Tagged
-from ssi.host.durations import parse_duration_us
 
 LONGEST_DELAY_US = 60_000_000
 PPM = 1_000_000

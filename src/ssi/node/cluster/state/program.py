@@ -70,6 +70,9 @@ class KeptProgram(Record):
     """The exit status with which the program asks to stay down."""
     reject: int = NEVER
     """The exit status with which the program says that it can't run on this node."""
+    limits: tuple[int, ...] = ()
+    nice: int = 0
+    """A long job has the soft and hard resource limits, and the nice value, of its user."""
 
     def __post_init__(self) -> None:
         texts = (self.name, self.path, self.user, self.as_group, self.log, self.group, *self.args)

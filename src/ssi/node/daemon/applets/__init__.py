@@ -6,6 +6,7 @@ from ssi.node.daemon.applets import (  # noqa: F401 - each module declares its a
     init,
     journalctl,
     loadlevel,
+    longjob,
     migrate,
     mounts,
     onall,

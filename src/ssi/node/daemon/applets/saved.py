@@ -18,6 +18,7 @@ from ssi.node.base.caller import Caller
 from ssi.node.daemon.applets.command import AppletParser, Invocation, command, parse_pid
 from ssi.node.daemon.applets.migrate import write_obstacles
 from ssi.node.migration.checkpoint import saved as files
+from ssi.node.migration.checkpoint.restarts import check_file
 from ssi.node.migration.checkpoint.saved import Source
 from ssi.node.migration.checkpoint.saves import Save, Taken
 from ssi.node.userland.local import LocalRequest, Output
@@ -51,13 +52,16 @@ async def _checkpoint(call: Invocation) -> int:
         raise UsageError("into which file?", hint="checkpoint --help")
     await _order(request, output, f"open {options.file}")
     async with call.space.saves.take(Save(pid, caller, options.kill, options.tree)) as taken:
-        await _write(taken, output)
+        await _write(taken, request, output)
         await _order(request, output, "keep")
         await taken.end(kill=options.kill)
     return 0
 
 
 def _add_restart_arguments(parser: AppletParser) -> None:
+    parser.add_argument(
+        "--check", action="store_true", help="only check FILE, and the files that the process needs"
+    )
     parser.add_argument("file", metavar="FILE", help="a file that `checkpoint` has written")
 
 
@@ -78,7 +82,10 @@ async def _restart(call: Invocation) -> int:
     output.order(os.fsencode(f"open {options.file}"))
     source = Source(request.inbox.receive_input)
     try:
-        await call.space.restarts.restart(source, _caller(request), start)
+        if options.check:
+            await check_file(source, _caller(request))
+        else:
+            await call.space.restarts.restart(source, _caller(request), start)
     except SsiError as error:
         await output.error(f"restart: {options.file}: {error}\n")
         if error.hint:
@@ -87,11 +94,13 @@ async def _restart(call: Invocation) -> int:
     return 0
 
 
-async def _write(taken: Taken, output: Output) -> None:
+async def _write(taken: Taken, request: LocalRequest, output: Output) -> None:
     """Write a saved process's head and images to the caller."""
     key = await asyncio.to_thread(files.read_key)
     images = await asyncio.to_thread(files.digest_images, taken.directory)
-    await output.write(files.render_head(dataclasses.replace(taken.saved, images=images), key))
+    head = files.render_head(dataclasses.replace(taken.saved, images=images), key)
+    await _order(request, output, f"room {len(head) + sum(image.size for image in images)}")
+    await output.write(head)
     for image in images:
         with (taken.directory / image.name).open("rb") as file:
             while data := file.read(PIECE):

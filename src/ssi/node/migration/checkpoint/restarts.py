@@ -26,6 +26,7 @@ from pathlib import Path
 from ssi.common.errors import NodeLost
 from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.exits import read_zombie
+from ssi.node.base.marks import mark_process, read_inherited
 from ssi.node.base.pids import any_pid, origin_of
 from ssi.node.base.processes import read_status
 from ssi.node.base.smallfiles import read_record
@@ -60,6 +61,7 @@ from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.location import Locator
 from ssi.node.process.messages import HoldGhost
+from ssi.node.process.stops import restore_stops
 
 logger = logging.getLogger(__name__)
 
@@ -245,6 +247,9 @@ class Restarts:
                 await restart.copies.close()
         for pid in restart.saved.members:
             await self._check_held(restart, pid)
+        for one in restart.saved.descendants:
+            if one.stops:
+                restore_stops(one.pid, one.stops, is_placeholder=one.stops.is_stopped)
         if restart.copies:
             await self._commons.claim(restart.pid, restart.directory)
 
@@ -276,6 +281,8 @@ class Restarts:
         check_process(pid, restart.caller)
         if restart.caller.uids[1]:
             lower_limits(pid, restart.caller.pid)
+        if mark := read_inherited(restart.caller.pid):  # as any other child of a service
+            mark_process(pid, mark)
         now = await asyncio.to_thread(Belongings.read, pid)
         found = rewrite.list_files(restart.directory, pid)
         others = {fd for fd, (_, kind) in found.items() if kind == FileType.EXTERNAL}
@@ -296,6 +303,14 @@ class Restarts:
                 raise CannotMove(f"PID {pid} is taken on node{home}", number=errno.EEXIST)
         self._locator.bodies.begin(body)
         self._locator.bodies.apply(body, life.on_orphan)
+
+
+async def check_file(source: Source, caller: Caller) -> None:
+    """Raise SsiError if a checkpoint is void: no node could restart it for `caller`."""
+    saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
+    check_rights(saved, caller)
+    await files.receive_images(source, saved, None)
+    await asyncio.to_thread(belongings.find_sizes, *saved.members.values())
 
 
 def check_rights(saved: SavedProcess, caller: Caller) -> None:

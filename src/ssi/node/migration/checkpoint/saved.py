@@ -27,6 +27,7 @@ from ssi.node.base.caller import Pid, Uid
 from ssi.node.migration.checkpoint.nameless import NamelessFile
 from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.files.belongings import Belongings
+from ssi.node.process.stops import Stops
 from ssi.node.userland.root import SYSROOT
 
 MAGIC = b"SSI checkpoint 1\n"
@@ -59,6 +60,7 @@ class SavedImage(Record):
 class SavedDescendant(Record):
     pid: Pid
     belongings: Belongings
+    stops: Stops | None = None
 
 
 class SavedProcess(Record):
@@ -185,11 +187,12 @@ async def receive_head(source: Source, key: bytes) -> SavedProcess:
     return wire.load(SavedProcess, wire.decode(line))
 
 
-async def receive_images(source: Source, saved: SavedProcess, directory: Path) -> None:
-    """Write the images of a file into a directory; raises BadFile, OSError."""
+async def receive_images(source: Source, saved: SavedProcess, directory: Path | None) -> None:
+    """Check the images of a file, and write them into a directory; raises BadFile, OSError."""
     for image in saved.images:
         digest, left = hashlib.sha256(), image.size
-        with (directory / image.name).open("xb", buffering=0) as file:
+        path = directory / image.name if directory else Path(os.devnull)
+        with path.open("xb" if directory else "wb", buffering=0) as file:
             while left:
                 data = await source.take(min(left, PIECE))
                 if not data:

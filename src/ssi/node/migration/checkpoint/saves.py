@@ -51,6 +51,7 @@ from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import Locate, Reply
 from ssi.node.process.insiders import Insiders
 from ssi.node.process.location import Locator
+from ssi.node.process.stops import read_stops
 
 ANSWER_S = 600.0
 """The time for the caller to get the file onto the disk, if the process waits for the file."""
@@ -201,7 +202,7 @@ class Saves:
         first = await stream.receive(Size)
         if first is None:
             raise ProtocolError("no size of the process")
-        capacity.check(first.pages)
+        capacity.check_images(first.pages)
         with landing.Landing(self._locator.node, node) as place:
             await stream.send(place.describe())
             connection = await place.accept()
@@ -291,7 +292,7 @@ class Saves:
             entries,
             belongings,
             is_tree=dump.is_tree,
-            descendants=list(map(SavedDescendant, pids[1:], others)),
+            descendants=list(map(SavedDescendant, pids[1:], others, map(read_stops, pids[1:]))),
             nameless=deleted,
         )
 

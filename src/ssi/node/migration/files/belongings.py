@@ -37,9 +37,10 @@ class NamedFile(Record):
     changed_ns: Natural
     writable: bool = False
     """The process has opened the file for writing."""
+    appends: bool = False
 
 
-def _read_file(pid: int, name: str, *, writable: bool = False) -> NamedFile | None:
+def _read_file(pid: int, name: str, flags: int = os.O_RDONLY) -> NamedFile | None:
     """Return the file that a link of a process leads to; None for a file without a name."""
     link = f"/proc/{pid}/{name}"
     status = Path(link).stat()
@@ -55,7 +56,9 @@ def _read_file(pid: int, name: str, *, writable: bool = False) -> NamedFile | No
         path = find_link(pid, path, status.st_ino)
     size = status.st_size if stat.S_ISREG(status.st_mode) else 0
     changed = status.st_mtime_ns if stat.S_ISREG(status.st_mode) else 0
-    return NamedFile(path, identify(link), _rights_of(status), size, changed, writable)
+    writable = flags & os.O_ACCMODE != os.O_RDONLY and not flags & os.O_PATH
+    appends = writable and bool(flags & os.O_APPEND)
+    return NamedFile(path, identify(link), _rights_of(status), size, changed, writable, appends)
 
 
 def _rights_of(status: os.stat_result) -> str:
@@ -151,9 +154,7 @@ def _check_same(was: NamedFile | None, now: NamedFile | None) -> None:
 
 def _read_descriptors(pid: int) -> Iterator[tuple[int, NamedFile | None]]:
     for fd, _ in list_open(pid):
-        flags = flags_of(pid, fd)
-        writable = flags & os.O_ACCMODE != os.O_RDONLY and not flags & os.O_PATH
-        yield fd, _read_file(pid, f"fd/{fd}", writable=writable)
+        yield fd, _read_file(pid, f"fd/{fd}", flags_of(pid, fd))
 
 
 def _read_mappings(pid: int) -> Iterator[Mapping_]:

@@ -55,10 +55,18 @@ def check(pages: int, promised: int = 0, *, lazy: bool = False) -> None:
     """
     size = pages * mmap.PAGESIZE
     wanted = size + (0 if lazy else min(size, AT_ONCE)) + SPARE
+    _require(wanted, promised, "the process takes {} MiB there to come")
+
+
+def check_images(pages: int) -> None:
+    """Raise CannotMove if there is no room here for the images of a process that is saved."""
+    _require(pages * mmap.PAGESIZE + SPARE, 0, "its copy takes {} MiB of this node's memory")
+
+
+def _require(wanted: int, promised: int, need: str) -> None:
     fields = dict(line.split(":") for line in read_text("/proc/meminfo").splitlines())
     available, swap = (int(fields[name].split()[0]) for name in ("MemAvailable", "SwapFree"))
     # Swap is compressed memory: a swapped page takes about half of its size.
     free = (available + swap // 2) * 1024 - promised * mmap.PAGESIZE
     if wanted > free:
-        mib = [each // 2**20 for each in (wanted, free)]
-        raise CannotMove(f"the process takes {mib[0]} MiB there to come, and {mib[1]} MiB are free")
+        raise CannotMove(f"{need.format(wanted // 2**20)}, and {free // 2**20} MiB are free")

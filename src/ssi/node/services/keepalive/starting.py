@@ -50,6 +50,9 @@ async def start_program(
         uid=account.uid,
         gid=account.gid,
         groups=account.groups,
+        nice=program.nice,
     )
+    limits = dict(enumerate(zip(program.limits[::2], program.limits[1::2], strict=True)))
     with null, log:
-        return await supervisor.start(key, start, [null.fileno(), log.fileno(), log.fileno()], mark)
+        fds = [null.fileno(), log.fileno(), log.fileno()]
+        return await supervisor.start(key, start, fds, mark, limits)

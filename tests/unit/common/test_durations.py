@@ -3,7 +3,7 @@
 
 import pytest
 
-from ssi.host.durations import parse_duration_us
+from ssi.common.durations import parse_duration_us
 
 
 @pytest.mark.parametrize(("text", "time_us"), [("0", 0), ("50", 50_000), ("-1.5s", -1_500_000)])

@@ -1,0 +1,201 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The command `longjob`."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shlex
+import shutil
+import signal
+import sys
+import time
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.durations import SECOND_US, parse_duration_us
+from ssi.common.errors import SsiError, UsageError
+from ssi.longjob.directory import Job, JobDirectory, store, sync_path
+
+POLL_S = 1.0
+LOG_LINES = 10
+
+_ACTIONS = {
+    "status": "show the job's state, its last checkpoint and its log",
+    "wait": "wait for the job's end, and exit with its status",
+    "stop": "save the job, and stop it",
+    "resume": "let a stopped or failed job go on",
+}
+
+
+def make_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="longjob",
+        usage="longjob [--every TIME] [--own FILE]... [--append FILE] DIRECTORY COMMAND...\n"
+        "       longjob --status [--json] | --wait | --stop | --resume DIRECTORY",
+        description="Run COMMAND in the background, and save it with its descendants every so "
+        "often. After its node's death or a restart of the cluster, the job goes on from its last "
+        "checkpoint. Its output goes to DIRECTORY/output.",
+        allow_abbrev=False,
+    )
+    parser.add_argument("--every", metavar="TIME", help="such as 30s or 2h (default: 10m)")
+    parser.add_argument(
+        "--own",
+        metavar="FILE",
+        action="append",
+        default=[],
+        help="only the job appends to FILE: cut it back to the checkpoint when the job resumes",
+    )
+    parser.add_argument(
+        "--append",
+        metavar="FILE",
+        help="also append the output, each line once, to a FILE that others append to",
+    )
+    actions = parser.add_mutually_exclusive_group()
+    for name, text in _ACTIONS.items():
+        actions.add_argument(
+            f"--{name}", dest="action", action="store_const", const=name, help=text
+        )
+    parser.add_argument("--json", action="store_true", help="with --status: print JSON")
+    parser.add_argument("directory", metavar="DIRECTORY", help="new, or empty, for a new job")
+    parser.add_argument("command", metavar="COMMAND", nargs=argparse.REMAINDER)
+    return parser
+
+
+def _measure(path: Path) -> int:
+    """Return the size of a file to which the job can append; a missing file is made."""
+    if path.exists() and not path.is_file():
+        raise UsageError(f"{path} is no regular file")
+    with path.open("ab") as file:
+        return file.tell()
+
+
+def _read_environment() -> dict[str, str]:
+    """Return the caller's variables: Python has added to `os.environ`."""
+    words = os.fsdecode(Path("/proc/self/environ").read_bytes()).split("\0")
+    return {name: value for name, sign, value in (one.partition("=") for one in words) if sign}
+
+
+def _describe_job(directory: JobDirectory, options: argparse.Namespace) -> Job:
+    every = "10m" if options.every is None else options.every
+    every_us = parse_duration_us(every, ("s", "m", "h", "d"), digits=(4, 3))
+    if every_us is None or every_us < SECOND_US:
+        raise UsageError(f"--every {every}: give at least a second, such as 30s, 10m or 2h")
+    if not options.command:
+        raise UsageError("which command?", hint="longjob --help")
+    if not shutil.which(options.command[0]):
+        raise UsageError(
+            f"there is no program {options.command[0]}", hint="options come before DIRECTORY"
+        )
+    own = {os.fspath(Path(name).resolve()): _measure(Path(name)) for name in options.own}
+    own[os.fspath(directory.output)] = 0
+    shared = os.fspath(Path(options.append).resolve()) if options.append else ""
+    if shared in own:
+        raise UsageError(f"--append {options.append}: that is one of the job's own files")
+    if shared:
+        _measure(Path(shared))
+    # The record has the environment, which may be secret.
+    cwd, umask = os.fspath(Path.cwd()), os.umask(0o77)
+    every_s = every_us / SECOND_US
+    return Job(1, options.command, _read_environment(), cwd, umask, every_s, own, shared)
+
+
+def _begin(directory: JobDirectory, options: argparse.Namespace) -> None:
+    path = directory.path
+    if any(map(path.is_relative_to, ("/run", "/dev", "/cluster"))):
+        raise UsageError(f"{path} would not outlive a restart of the cluster")
+    if _find_state(directory)[0] in {"running", "waiting"}:
+        raise SsiError(f"a job runs in {path} already", hint=f"longjob --stop {path}")
+    path.mkdir(parents=True, exist_ok=True)
+    if path.stat().st_dev != Path("/").stat().st_dev:
+        raise UsageError(f"{path} is not on the root, as the files of a saved process must be")
+    if any(path.iterdir()):
+        raise SsiError(f"{path} is not empty", hint="each job needs a directory of its own")
+    job = _describe_job(directory, options)
+    store(directory.job, wire.encode(job))
+    sync_path(path.parent)
+    os.umask(job.umask)
+    directory.output.touch()
+    try:
+        directory.ask_slot("add")
+    except SsiError:
+        if not directory.ask_slot("show") and not directory.log.exists():
+            directory.job.unlink()
+            directory.output.unlink()
+        raise
+
+
+def _find_state(directory: JobDirectory) -> tuple[str, object]:
+    """Return the job's state, and the node on which it runs."""
+    slot = directory.ask_slot("show")
+    if slot is None:
+        return "stopped" if directory.read_status() is None else "ended", None
+    if slot["state"] == "down":
+        return "failed", None
+    return "running" if slot["node"] else "waiting", slot["node"]
+
+
+def _describe_state(directory: JobDirectory, *, as_json: bool) -> str:
+    (state, node), status = _find_state(directory), directory.read_status()
+    saved = next((path.stat().st_mtime for path in directory.list_checkpoints()), None)
+    log = directory.log.read_text(errors="replace").splitlines() if directory.log.exists() else []
+    if as_json:
+        found = {"state": state, "node": node, "status": status, "saved": saved, "log": log}
+        return json.dumps(found)
+    detail = f" on node{node}" if node else "" if status is None else f" with status {status}"
+    lines = [f"{shlex.join(directory.read_job().argv)}: {state}{detail}"]
+    if status is None:
+        when = time.strftime("%F %T", time.localtime(saved)) if saved else "none yet"
+        lines.append(f"last checkpoint: {when}")
+    return "\n".join([*lines, *log[-LOG_LINES:]])
+
+
+def _wait(directory: JobDirectory) -> int:
+    while (state := _find_state(directory)[0]) in {"running", "waiting"}:
+        time.sleep(POLL_S)
+    if state != "ended":
+        raise SsiError(f"the job has {state}", hint=f"longjob --status {directory.path}")
+    return directory.read_status() or 0
+
+
+def _run(options: argparse.Namespace) -> int:
+    directory = JobDirectory(Path(options.directory).resolve())
+    if not options.action:
+        _begin(directory, options)
+    elif options.command or options.every or options.own or options.append:
+        raise UsageError(f"--{options.action} takes only DIRECTORY, as the last argument")
+    elif not directory.job.exists() and not directory.ask_slot("show"):
+        raise SsiError(f"{directory.path} has no job")
+    elif options.action == "status":
+        sys.stdout.buffer.write(
+            os.fsencode(_describe_state(directory, as_json=options.json) + "\n")
+        )
+    elif options.action == "wait":
+        return _wait(directory)
+    elif options.action == "stop":
+        directory.ask_slot("stop")
+    elif _find_state(directory)[0] == "ended":
+        raise SsiError(f"the job has ended with status {directory.read_status()}")
+    else:
+        directory.ask_slot("add")
+    return 0
+
+
+def main() -> int:
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    try:
+        return _run(make_parser().parse_args())
+    except SsiError as error:
+        sys.stderr.write(f"longjob: {error}\n")
+        if error.hint:
+            sys.stderr.write(f"longjob: hint: {error.hint}\n")
+        return error.exit_status
+    except OSError as error:
+        sys.stderr.write(f"longjob: {error.filename or 'error'}: {error.strerror}\n")
+        return 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A long job's directory, and its slot of keepalive. The functions raise OSError and SsiError."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Annotated, Literal
+
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.common.tools import BIN
+from ssi.common.wire import Message, Natural, Record
+
+
+class Job(Record):
+    """What the user has asked for."""
+
+    version: Annotated[int, range(1, 2)]
+    argv: Sequence[str]
+    environment: Mapping[str, str]
+    cwd: str
+    umask: Natural
+    every_s: float
+    own: Mapping[str, Natural]
+    """The files to which only the job appends, with their sizes before its start."""
+    shared: str
+    """A file that gets the job's output beside the lines of others; may be empty."""
+
+
+def sync_path(path: Path) -> None:
+    """Write a file or a directory to the disk."""
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(fd)
+    finally:
+        os.close(fd)
+
+
+def store(path: Path, data: bytes) -> None:
+    """Replace a file; after a crash it has all of the old data, or all of the new."""
+    fresh = path.with_name(f"{path.name}.new")
+    fresh.write_bytes(data)
+    sync_path(fresh)
+    fresh.replace(path)
+    sync_path(path.parent)
+
+
+class JobDirectory:
+    """The paths of one job. Only the keeper writes them once the job is registered."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.job = path / "job"
+        self.output = path / "output"
+        self.log = path / "log"
+        self.status = path / "status"
+        self.newest = path / "checkpoint"
+        self.previous = path / "checkpoint.previous"
+        self.fresh = path / "checkpoint.new"
+        self.undone = path / "undone"
+        self.published = path / "published"
+
+    def read_job(self) -> Job:
+        return wire.load(Job, wire.decode(self.job.read_bytes()))
+
+    def read_status(self) -> int | None:
+        """Return the exit status of a job that has ended."""
+        return int(self.status.read_text()) if self.status.exists() else None
+
+    def list_checkpoints(self) -> list[Path]:
+        """Return the whole checkpoints, the newest first."""
+        return [path for path in (self.newest, self.previous) if path.exists()]
+
+    def report(self, text: str) -> None:
+        """Add a line to the job's log and to the syslog."""
+        line = f"{time.strftime('%F %T')} {os.uname().nodename}: {text}\n"
+        with contextlib.suppress(OSError):  # any error: the job goes on with a full disk
+            with self.log.open("ab") as log:
+                log.write(os.fsencode(line))
+            sync_path(self.log)
+        subprocess.run([f"{BIN}/logger", "-t", "longjob", f"{self.path}: {text}"], check=False)
+
+    def ask_slot(self, verb: Literal["add", "show", "stop", "forget"]) -> Message | None:
+        """Have ssid act on the job's slot; "show" returns the slot, if there is one."""
+        owner = self.job.stat().st_uid if self.job.exists() else os.geteuid()
+        words = "longjob-slot", verb, str(owner), os.fspath(self.path)
+        done = subprocess.run(["/usr/lib/ssi/command", *words], capture_output=True, check=False)
+        if done.returncode:
+            raise SsiError(os.fsdecode(done.stderr).strip().replace("longjob-slot: ", ""))
+        slot: Message | None = json.loads(done.stdout or "null")
+        return slot

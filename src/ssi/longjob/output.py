@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Keeps a job's appended output from being doubled. The functions raise OSError.
+
+A file that only the job appends to is cut back to its size at the checkpoint. A file that others
+append to is never cut: it gets only the output that no resumption will write again.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from collections.abc import Mapping
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.wire import Natural, Record, Value
+from ssi.longjob.directory import JobDirectory, store, sync_path
+
+PIECE = 2**20
+
+
+class Head(Value):
+    """What a checkpoint says of its family (ssi.node.migration.checkpoint.saved)."""
+
+    pid: int
+    appended: Mapping[str, int]
+    """The sizes of the files that were open for appending."""
+
+
+def read_head(checkpoint: Path) -> Head:
+    """Read a checkpoint that `restart --check` has accepted."""
+    with checkpoint.open("rb") as file:
+        file.readline()
+        head = json.loads(file.readline())
+    members = head, *head["descendants"]
+    files = (one for member in members for one in member["belongings"]["files"])
+    return Head(head["pid"], {one["path"]: one["size"] for one in files if one["appends"]})
+
+
+def has_grown(path: str, size: int) -> bool:
+    return Path(path).is_file() and Path(path).stat().st_size > size
+
+
+def cut_back(sizes: Mapping[str, int], undone: Path) -> None:
+    """Cut files back to their sizes. `undone` keeps the ends, in case that one was another's."""
+    for path, size in sizes.items():
+        if has_grown(path, size):
+            with Path(path).open("rb") as file, undone.open("ab") as kept:
+                kept.write(os.fsencode(f"==> {path}, from byte {size} <==\n"))
+                file.seek(size)
+                shutil.copyfileobj(file, kept)
+            sync_path(undone)
+            os.truncate(path, size)
+
+
+class Published(Record):
+    """How much of the output the shared file has."""
+
+    done: Natural = 0
+    pending: Natural = 0
+    """The length of the next piece, which a crash may have kept from the file."""
+    after: Natural = 0
+    """The shared file's size before that piece."""
+
+
+def _contains(path: Path, piece: bytes, after: int) -> bool:
+    with path.open("rb") as file:
+        starts = range(after, path.stat().st_size, PIECE)
+        return any(piece in os.pread(file.fileno(), 2 * PIECE, start) for start in starts)
+
+
+def _count_published(directory: JobDirectory, shared: Path, output: int) -> int:
+    if not directory.published.exists():
+        return 0
+    last = wire.load(Published, wire.decode(directory.published.read_bytes()))
+    if last.pending and _contains(shared, os.pread(output, last.pending, last.done), last.after):
+        return last.done + last.pending
+    return last.done
+
+
+def publish(directory: JobDirectory, shared: Path, size: int | None = None) -> None:
+    """Append the whole lines within `size` bytes of the output, each once; without a size, all."""
+    with directory.output.open("rb") as output, shared.open("ab", buffering=0) as target:
+        done = _count_published(directory, shared, output.fileno())
+        end = directory.output.stat().st_size if size is None else size
+        while done < end:
+            piece = os.pread(output.fileno(), min(PIECE, end - done), done)
+            lines = piece[: piece.rfind(b"\n") + 1]
+            if lines or (size is not None and len(piece) < PIECE):
+                piece = lines
+            if not piece:
+                return
+            after = os.fstat(target.fileno()).st_size
+            store(directory.published, wire.encode(Published(done, len(piece), after)))
+            done += target.write(piece)
+            os.fsync(target.fileno())
+            store(directory.published, wire.encode(Published(done)))

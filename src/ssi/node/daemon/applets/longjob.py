@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The slot of keepalive that runs the keeper of a user's long job (ssi.longjob)."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import os
+import resource
+
+from ssi.common.errors import Denied, SsiError
+from ssi.node.base.caller import read_limits
+from ssi.node.base.processes import read_status
+from ssi.node.cluster.state.program import KeptProgram
+from ssi.node.cluster.state.slots import Goal, Slot
+from ssi.node.daemon.applets.command import AppletParser, Invocation, check_root, command
+from ssi.node.process.confinement import find_for_start
+from ssi.node.services.keepalive.config import LOGS
+from ssi.node.services.keepalive.listing import dump_slot
+from ssi.node.services.keepalive.registry import Registry
+from ssi.node.userland.accounts import find_account
+
+KEEPER = "/usr/lib/ssi/longjob-keeper"
+MOST_JOBS = 20
+"""Of one user other than root, who needs slots too."""
+LAST_CHECKPOINT_S = 300.0
+RETRY_S = 5.0
+
+
+def _add_arguments(parser: AppletParser) -> None:
+    parser.add_argument("verb", choices=["add", "show", "stop", "forget"])
+    parser.add_argument("owner", type=int)
+    parser.add_argument("directory")
+
+
+async def _check_gains_nothing(call: Invocation) -> None:
+    """Raise SsiError if a job of the caller's account would have more rights than the caller."""
+    request = call.request
+    account = await asyncio.to_thread(find_account, str(request.uid), str(request.gid))
+    if request.uid and (more := {*account.groups} - {request.gid, *request.groups}):
+        raise Denied(f"the job would be in group {min(more)}, and you are not; log in again")
+    if read_status(request.pid).get("NoNewPrivs") == ["1"]:
+        raise Denied("the caller may get no new privileges, which `restart` needs")
+    visitors = call.space.locator.stand_ins.visitors
+    for reason in find_for_start(request.pid, visitors, is_asked=True):
+        raise Denied(f"the job cannot run on another node: {reason}")
+
+
+async def _add(call: Invocation, registry: Registry, name: str) -> None:
+    request, user = call.request, str(call.request.uid)
+    await _check_gains_nothing(call)
+    jobs = [one for one in registry.now.programs.values() if (one.path, one.user) == (KEEPER, user)]
+    if request.uid and len(jobs) >= MOST_JOBS:
+        raise SsiError(f"you have {len(jobs)} long jobs, and a user may have no more")
+    program = KeptProgram(
+        name,
+        KEEPER,
+        (call.options.directory,),
+        user,
+        str(request.gid),
+        f"{LOGS}/longjob.log",
+        favoured=call.cluster.node,
+        term_wait_s=LAST_CHECKPOINT_S,
+        respawn_s=RETRY_S,
+        reject=os.EX_TEMPFAIL,
+        limits=tuple(read_limits(request.pid)[: 2 * resource.RLIMIT_RTTIME]),
+        nice=os.getpriority(os.PRIO_PROCESS, request.pid),
+    )
+    await registry.register([program], [Slot(program=name)], None)
+
+
+@command("longjob-slot", "Register, show or deregister a long job, for `longjob`.", _add_arguments)
+async def _longjob_slot(call: Invocation) -> int:
+    options, registry = call.options, Registry(call.cluster)
+    if options.owner != call.request.uid:
+        if options.verb == "add":
+            raise Denied("only its owner may resume a job")
+        check_root(call.request.uid, "see or stop another user's job")
+    await registry.wait_read()
+    name = hashlib.sha256(os.fsencode(f"{options.owner} {options.directory}")).hexdigest()[:24]
+    found = next((one for one in registry.list_instances() if one.slot.program == name), None)
+    if options.verb == "show":
+        await call.output.write(json.dumps(found and dump_slot(found)))
+        return 0
+    if found and options.verb == "add" and found.slot.goal is not Goal.DOWN:
+        raise SsiError("the job runs already")
+    if found:
+        await registry.drop([found.slot.number], kill=options.verb == "stop")
+    if options.verb == "add":
+        await _add(call, registry, name)
+    return 0

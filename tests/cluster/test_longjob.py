@@ -1,0 +1,165 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A long job goes on from its last checkpoint, once, and writes each line once."""
+
+from __future__ import annotations
+
+import json
+import shlex
+
+import pytest
+
+from ssi.testing import wait_until
+from support.clusters import started
+from support.jobs import AWAIT, Desk
+
+# Each line has the secret of its start, and a part that no repetition has again.
+COUNT = """
+secret=$(od -An -N4 -tx4 /dev/urandom) n=0
+until [ -e go ]; do
+    n=$((n + 1)); echo $n $secret $(date +%N); echo $n >>own; sleep 0.5
+done | cat
+exit 7
+"""
+
+
+@pytest.fixture(scope="module")
+def own(ssi):
+    with started(ssi, 2, "-m", "320") as cluster:
+        cluster.run(1, "useradd", "-u", "4242", "worker")
+        yield cluster
+
+
+@pytest.fixture
+def cluster(own):
+    own.reset(1, 2)
+    return own
+
+
+class LongJob(Desk):
+    def __init__(self, cluster, script, options="", before="true"):
+        super().__init__(cluster, 2)
+        self.run(2, f"{before}; longjob --every 2s {options} job sh -c {shlex.quote(script)}")
+
+    def look(self):
+        return json.loads(self.run(1, "longjob --status --json job"))
+
+    def wait_saved(self):
+        def read():
+            return self.try_run(1, "stat -c %y job/checkpoint").out
+
+        before = read()
+        wait_until(lambda: read() not in {"", before}, "a new checkpoint is there")
+
+    def wait_logged(self, text):
+        wait_until(lambda: text in self.try_run(1, "cat job/log").out, f"the log says {text}")
+
+    def finish_counting(self):
+        assert self.try_run(1, "touch go; longjob --wait job").status == 7
+        lines = self.run(1, "cat job/output").splitlines()
+        numbers, secrets, _ = zip(*map(str.split, lines), strict=True)
+        assert list(map(int, numbers)) == list(range(1, len(lines) + 1))
+        assert len(set(secrets)) == 1
+        assert self.run(1, "cat own").split() == list(numbers)
+        return lines
+
+
+@pytest.mark.short
+def test_a_job_survives_its_node(cluster):
+    job = LongJob(cluster, COUNT, "--own own --append shared")
+    for number in range(2):
+        job.wait_saved()
+        job.run(1, f"echo other {number} >>shared")
+    assert job.look()["node"] == 2
+    before = job.run(1, "cat own job/output")
+    wait_until(lambda: job.run(1, "cat own job/output") != before, "the job is ahead")
+    cluster.crash(2)
+    job.wait_logged("resuming")
+    lines = job.finish_counting()
+    assert sorted(job.run(1, "cat shared").splitlines()) == sorted([*lines, "other 0", "other 1"])
+    assert "longjob" not in cluster.run(1, "spawndaemon", "-L")
+    assert "has ended with status 7" in job.try_run(1, "longjob --resume job").err
+
+
+def test_a_job_survives_a_drain_a_stop_and_a_restart_of_the_cluster(cluster):
+    job = LongJob(cluster, COUNT, "--own own")
+    for node in 2, 1:
+        job.wait_saved()
+        for verb in "drain", "uncordon":
+            cluster.ssi(verb, str(cluster.number), str(node))
+        assert job.look()["node"] == 3 - node
+    job.wait_saved()
+    job.run(1, "longjob --stop job")
+    assert "the job has stopped" in job.try_run(1, "longjob --wait job").err
+    job.run(1, "longjob --resume job")
+    job.wait_saved()
+    cluster.ssi("stop", str(cluster.number))
+    cluster.ssi("start", "--again", "-c", str(cluster.number))
+    job.wait_saved()
+    job.finish_counting()
+    assert (log := job.run(1, "cat job/log")).count("saved and stopped") == 4, log
+
+
+def test_a_damaged_checkpoint_is_reported_and_the_one_before_serves(cluster):
+    job = LongJob(cluster, COUNT, "--own own")
+    job.wait_saved()
+    job.run(1, "longjob --stop job; truncate -s -1 job/checkpoint; longjob --resume job")
+    job.wait_logged("a checkpoint is void")
+    job.finish_counting()
+    assert job.run(1, "grep -c beginning job/log") == "1\n"
+
+
+def test_a_job_begins_again_if_its_input_has_changed(cluster):
+    job = LongJob(cluster, f"exec <input; cat; {AWAIT}", before="echo old >input")
+    job.wait_saved()
+    job.run(1, "longjob --stop job; echo newer >input; touch go; longjob --resume job")
+    assert job.run(1, "longjob --wait job; cat job/output") == "newer\n"
+    assert "input has been changed since" in job.run(1, "cat job/log")
+
+
+def test_a_file_that_others_may_write_is_reported_and_not_cut(cluster):
+    job = LongJob(cluster, f"exec >>common; echo first; {AWAIT}; echo last")
+    job.wait_saved()
+    job.run(1, "longjob --stop job; echo other >>common; touch go; longjob --resume job")
+    assert job.run(1, "longjob --wait job; cat common") == "first\nother\nlast\n"
+    assert "common may get lines twice" in job.run(1, "cat job/log")
+
+
+@pytest.mark.slow
+def test_a_checkpoint_that_does_not_fit_is_reported_and_the_one_before_is_kept(cluster):
+    grow = "until [ -e grow ]; do sleep 0.3; done; python3 -c " + shlex.quote(
+        "import os, time\nkept = b'x' * 60_000_000\nwhile not os.path.exists('go'): time.sleep(0.3)"
+    )
+    job = LongJob(cluster, grow)
+    job.wait_saved()
+    fill = "sync; fallocate -l $(($(df -k --output=avail / | tail -1) - 60000))K /filler; sync"
+    try:
+        cluster.run(2, "sh", "-ec", fill)
+        job.run(1, "touch grow")
+        job.wait_logged("No space left on device; the one before is kept")
+        job.run(1, "restart --check job/checkpoint")
+    finally:
+        cluster.run(2, "rm", "/filler")
+    job.wait_logged("checkpoints work again")
+    # The pages go to their own node by TCP, and would crawl if the receiver had no buffers.
+    assert cluster.run(2, "nstat", "-asz", "TcpExtTCPRcvQDrop").split()[2] == "0"
+    job.run(1, "touch go; longjob --wait job")
+
+
+def test_a_job_has_the_setting_and_only_the_rights_of_its_user(cluster):
+    look = "id; pwd; umask; ulimit -Hn; nice; env | sort | od -c"
+    setting = "umask 27; ulimit -n 77; renice 3 $$ >/dev/null; export WORD=$(printf 'a\\377')"
+    job = LongJob(cluster, look, before=setting)
+    assert job.run(1, "longjob --wait job; cat job/output") == job.run(2, f"{setting}; {look}")
+    for words, complaint in (
+        ("longjob job true", "is not empty"),
+        ("longjob --every 0s new true", "at least a second"),
+        ("longjob new --every 1s true", "options come before DIRECTORY"),
+        ("longjob --own /etc/passwd new true", "Permission denied"),
+        ("longjob /dev/shm/new true", "would not outlive"),
+        ("longjob --status none", "has no job"),
+        ("setpriv --no-new-privs longjob new true", "no new privileges"),
+        ("/usr/lib/ssi/command longjob-slot stop 0 /job", "only root"),
+    ):
+        assert complaint in job.try_run(1, words).err
+    job.run(1, "longjob idle sleep 1000; longjob --stop idle")
+    assert "its owner" in cluster.try_run(1, "longjob", "--resume", f"{job.directory}/idle").err
