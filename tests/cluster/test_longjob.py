@@ -77,7 +77,6 @@ def test_a_job_survives_its_node(cluster):
     lines = job.finish_counting()
     assert sorted(job.run(1, "cat shared").splitlines()) == sorted([*lines, "other 0", "other 1"])
     assert "longjob" not in cluster.run(1, "spawndaemon", "-L")
-    assert "has ended with status 7" in job.try_run(1, "longjob --resume job").err
 
 
 def test_a_job_survives_a_drain_a_stop_and_a_restart_of_the_cluster(cluster):
@@ -151,6 +150,7 @@ def test_a_job_has_the_setting_and_only_the_rights_of_its_user(cluster):
     job = LongJob(cluster, look, before=setting)
     assert job.run(1, "longjob --wait job; cat job/output") == job.run(2, f"{setting}; {look}")
     for words, complaint in (
+        ("longjob --resume job", "has ended with status 0"),
         ("longjob job true", "is not empty"),
         ("longjob --every 0s new true", "at least a second"),
         ("longjob new --every 1s true", "options come before DIRECTORY"),
@@ -163,3 +163,17 @@ def test_a_job_has_the_setting_and_only_the_rights_of_its_user(cluster):
         assert complaint in job.try_run(1, words).err
     job.run(1, "longjob idle sleep 1000; longjob --stop idle")
     assert "its owner" in cluster.try_run(1, "longjob", "--resume", f"{job.directory}/idle").err
+    assert "job of root" in cluster.try_run(1, "longjob", f"{job.directory}/roots", "true").err
+
+
+def test_neither_a_kill_nor_a_chmod_costs_the_checkpoints(cluster):
+    job = LongJob(cluster, f"echo $$ >pid; {COUNT}", "--own own")
+    job.wait_saved()
+    assert (
+        job.try_run(1, "kill -- -$(($(ps -o pgid= $(cat pid)))); longjob --wait job").status == 143
+    )
+    job.run(1, "chmod +x own; longjob --resume job")
+    job.wait_logged("another owner or mode")
+    job.run(1, "chmod -x own; longjob --stop job; longjob --resume job")
+    job.finish_counting()
+    assert job.run(1, "grep -c beginning job/log") == "1\n"

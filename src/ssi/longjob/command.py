@@ -110,6 +110,7 @@ def _begin(directory: JobDirectory, options: argparse.Namespace) -> None:
     path.mkdir(parents=True, exist_ok=True)
     if path.stat().st_dev != Path("/").stat().st_dev:
         raise UsageError(f"{path} is not on the root, as the files of a saved process must be")
+    directory.check_private()
     if any(path.iterdir()):
         raise SsiError(f"{path} is not empty", hint="each job needs a directory of its own")
     job = _describe_job(directory, options)
@@ -131,8 +132,6 @@ def _find_state(directory: JobDirectory) -> tuple[str, object]:
     slot = directory.ask_slot("show")
     if slot is None:
         return "stopped" if directory.read_status() is None else "ended", None
-    if slot["state"] == "down":
-        return "failed", None
     return "running" if slot["node"] else "waiting", slot["node"]
 
 
@@ -159,6 +158,15 @@ def _wait(directory: JobDirectory) -> int:
     return directory.read_status() or 0
 
 
+def _resume(directory: JobDirectory) -> None:
+    directory.read_job(os.geteuid())
+    if _find_state(directory)[0] == "ended":
+        if not directory.read_status():
+            raise SsiError("the job has ended with status 0")
+        directory.status.unlink()
+    directory.ask_slot("add")
+
+
 def _run(options: argparse.Namespace) -> int:
     directory = JobDirectory(Path(options.directory).resolve())
     if not options.action:
@@ -175,10 +183,8 @@ def _run(options: argparse.Namespace) -> int:
         return _wait(directory)
     elif options.action == "stop":
         directory.ask_slot("stop")
-    elif _find_state(directory)[0] == "ended":
-        raise SsiError(f"the job has ended with status {directory.read_status()}")
     else:
-        directory.ask_slot("add")
+        _resume(directory)
     return 0
 
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import stat
 import subprocess
 import time
 from collections.abc import Mapping, Sequence
@@ -66,8 +67,21 @@ class JobDirectory:
         self.undone = path / "undone"
         self.published = path / "published"
 
-    def read_job(self) -> Job:
-        return wire.load(Job, wire.decode(self.job.read_bytes()))
+    def check_private(self) -> None:
+        """Raise SsiError if another user could make root's keeper write through a link."""
+        for path in () if os.geteuid() else (self.path, *self.path.parents):
+            found = path.lstat()
+            is_sticky = path != self.path and found.st_mode & stat.S_ISVTX
+            writers = stat.S_IWOTH | (stat.S_IWGRP if found.st_gid else 0)
+            if found.st_uid or (found.st_mode & writers and not is_sticky):
+                raise SsiError(f"another user may change {path}, so it cannot have a job of root")
+
+    def read_job(self, owner: int | None = None) -> Job:
+        """Return the job, which must be that of `owner` if one is given."""
+        with self.job.open("rb") as file:
+            if owner not in {None, os.fstat(file.fileno()).st_uid}:
+                raise SsiError(f"{self.job} is another user's: only its owner may run a job")
+            return wire.load(Job, wire.decode(file.read()))
 
     def read_status(self) -> int | None:
         """Return the exit status of a job that has ended."""
@@ -80,7 +94,8 @@ class JobDirectory:
     def report(self, text: str) -> None:
         """Add a line to the job's log and to the syslog."""
         line = f"{time.strftime('%F %T')} {os.uname().nodename}: {text}\n"
-        with contextlib.suppress(OSError):  # any error: the job goes on with a full disk
+        with contextlib.suppress(OSError, SsiError):  # any error: the disk may be full
+            self.check_private()
             with self.log.open("ab") as log:
                 log.write(os.fsencode(line))
             sync_path(self.log)

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import os
 import select
 import signal
 import subprocess
 import sys
 import time
+from collections.abc import Mapping
 from pathlib import Path
 
 from ssi.common.errors import SsiError
@@ -54,10 +56,9 @@ class Keeper:
     """One job on this node. The methods raise OSError and SsiError."""
 
     def __init__(self, directory: JobDirectory) -> None:
-        if directory.job.stat().st_uid != os.geteuid():
-            raise SsiError(f"{directory.job} is another user's by now")
+        directory.check_private()
         self._directory = directory
-        self._job = directory.read_job()
+        self._job = directory.read_job(os.geteuid())
         self._head = 0
         self._failure = ""
         """Why the last checkpoint has failed."""
@@ -73,14 +74,27 @@ class Keeper:
             status = self._follow(self._resume() or self._start())
             if status is None:
                 return
-            os.sync()
-            store(directory.status, b"%d\n" % status)
-            directory.report(f"ended with status {status}")
-        for checkpoint in directory.list_checkpoints():
+            self._store_status(status)
+        # The user may remove the cause of a failure, and resume the job.
+        for checkpoint in () if directory.read_status() else directory.list_checkpoints():
             checkpoint.unlink()
         if self._job.shared:
             output.publish(directory, Path(self._job.shared))
         directory.ask_slot("forget")
+
+    def _store_status(self, status: int) -> None:
+        """Wait for room on a full disk: the next keeper would run the job again."""
+        os.sync()
+        self._directory.report(f"ended with status {status}")
+        while True:
+            try:
+                store(self._directory.status, b"%d\n" % status)
+            except OSError as error:
+                is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
+                if not is_full or select.select([self._stop], [], [], AGAIN_S)[0]:
+                    raise
+            else:
+                return
 
     # -- the start ---------------------------------------------------------------------------------
 
@@ -98,6 +112,13 @@ class Keeper:
                 return checkpoint
         return None
 
+    def _cut_back(self, sizes: Mapping[str, int]) -> None:
+        directory = self._directory
+        size = sizes.get(os.fspath(directory.output))
+        if size is not None and output.unpublish(directory, size):
+            directory.report(f"{self._job.shared} will get lines twice")
+        output.cut_back(sizes, directory.undone)
+
     def _resume(self) -> subprocess.Popen[bytes] | None:
         directory, own = self._directory, self._job.own
         if (checkpoint := self._find_checkpoint()) is None:
@@ -109,7 +130,7 @@ class Keeper:
             if path not in own and output.has_grown(path, size):
                 directory.report(f"{path} may get lines twice, as --own does not name it")
         sizes = {path: size for path, size in head.appended.items() if path in own}
-        output.cut_back(sizes, directory.undone)
+        self._cut_back(sizes)
         self._head = head.pid
         argv = [RESTART, os.fspath(checkpoint)]
         return subprocess.Popen(argv, stderr=subprocess.PIPE, start_new_session=True)
@@ -117,10 +138,7 @@ class Keeper:
     def _start(self) -> subprocess.Popen[bytes]:
         directory, job = self._directory, self._job
         directory.report("starting from the beginning")
-        if directory.published.exists():
-            directory.report(f"{job.shared} will get its lines twice")
-            directory.published.unlink()
-        output.cut_back(job.own, directory.undone)
+        self._cut_back(job.own)
         with contextlib.ExitStack() as stack:
             fds = {path: stack.enter_context(Path(path).open("ab")).fileno() for path in job.own}
             standard = fds.pop(os.fspath(directory.output))
@@ -149,8 +167,7 @@ class Keeper:
             else:
                 wait_s, again_s = min(every_s, again_s), min(every_s, 2 * again_s)
         if ended not in events:
-            self._stop_job(child)
-            return None
+            return self._stop_job(child)
         if complaint := child.communicate()[1]:
             raise SsiError(os.fsdecode(complaint).strip())
         if child.returncode < 0:
@@ -158,14 +175,17 @@ class Keeper:
         # A node that goes down may have signalled the job, too.
         return None if child.returncode and self._stop in events else child.returncode
 
-    def _stop_job(self, child: subprocess.Popen[bytes]) -> None:
+    def _stop_job(self, child: subprocess.Popen[bytes]) -> int | None:
         if self._try_to_save(child, "--kill"):
             self._directory.report("saved and stopped")
+        elif child.poll() == 0:
+            return 0
         else:
             self._directory.report("stopped; the work since the last checkpoint will be repeated")
         # At SIGTERM, the job might remove files that its checkpoint needs.
         with contextlib.suppress(ProcessLookupError):
             os.killpg(child.pid, signal.SIGKILL)
+        return None
 
     def _try_to_save(self, child: subprocess.Popen[bytes], *options: str) -> bool:
         directory, before = self._directory, self._failure
@@ -210,10 +230,13 @@ class Keeper:
 
 
 def main() -> int:
-    """After a failure, keepalive tries the next node."""
+    """After a failure, keepalive tries the next node, until the user stops the job."""
     directory = JobDirectory(Path(sys.argv[1]))
     try:
-        Keeper(directory).run()
+        if directory.job.exists():
+            Keeper(directory).run()
+        else:
+            directory.ask_slot("forget")
     except (OSError, SsiError) as error:
         directory.report(f"cannot go on here: {error}")
         return os.EX_TEMPFAIL

@@ -70,10 +70,23 @@ def _contains(path: Path, piece: bytes, after: int) -> bool:
         return any(piece in os.pread(file.fileno(), 2 * PIECE, start) for start in starts)
 
 
-def _count_published(directory: JobDirectory, shared: Path, output: int) -> int:
+def _read_published(directory: JobDirectory) -> Published:
     if not directory.published.exists():
-        return 0
-    last = wire.load(Published, wire.decode(directory.published.read_bytes()))
+        return Published()
+    return wire.load(Published, wire.decode(directory.published.read_bytes()))
+
+
+def unpublish(directory: JobDirectory, size: int) -> bool:
+    """Prepare for new output from `size` on; return whether the shared file has some already."""
+    last = _read_published(directory)
+    if last.done + last.pending <= size:
+        return False
+    store(directory.published, wire.encode(Published(min(size, last.done))))
+    return True
+
+
+def _count_published(directory: JobDirectory, shared: Path, output: int) -> int:
+    last = _read_published(directory)
     if last.pending and _contains(shared, os.pread(output, last.pending, last.done), last.after):
         return last.done + last.pending
     return last.done

@@ -13,7 +13,7 @@ from ssi.common.errors import Denied, SsiError
 from ssi.node.base.caller import read_limits
 from ssi.node.base.processes import read_status
 from ssi.node.cluster.state.program import KeptProgram
-from ssi.node.cluster.state.slots import Goal, Slot
+from ssi.node.cluster.state.slots import Slot
 from ssi.node.daemon.applets.command import AppletParser, Invocation, check_root, command
 from ssi.node.process.confinement import find_for_start
 from ssi.node.services.keepalive.config import LOGS
@@ -23,9 +23,13 @@ from ssi.node.userland.accounts import find_account
 
 KEEPER = "/usr/lib/ssi/longjob-keeper"
 MOST_JOBS = 20
-"""Of one user other than root, who needs slots too."""
+USERS_SHARE = 0.75
+"""The slots for one user, and for all users: root needs some too."""
 LAST_CHECKPOINT_S = 300.0
-RETRY_S = 5.0
+RETRY_S = 60.0
+"""So seldom that keepalive never gives up: the only node with enough memory may come back."""
+
+_adding = asyncio.Lock()
 
 
 def _add_arguments(parser: AppletParser) -> None:
@@ -53,6 +57,8 @@ async def _add(call: Invocation, registry: Registry, name: str) -> None:
     jobs = [one for one in registry.now.programs.values() if (one.path, one.user) == (KEEPER, user)]
     if request.uid and len(jobs) >= MOST_JOBS:
         raise SsiError(f"you have {len(jobs)} long jobs, and a user may have no more")
+    if request.uid and len(registry.now.slots) >= registry.now.most * USERS_SHARE:
+        raise SsiError("the remaining slots of keepalive are for root")
     program = KeptProgram(
         name,
         KEEPER,
@@ -83,10 +89,11 @@ async def _longjob_slot(call: Invocation) -> int:
     if options.verb == "show":
         await call.output.write(json.dumps(found and dump_slot(found)))
         return 0
-    if found and options.verb == "add" and found.slot.goal is not Goal.DOWN:
+    if found and options.verb == "add":
         raise SsiError("the job runs already")
     if found:
         await registry.drop([found.slot.number], kill=options.verb == "stop")
     if options.verb == "add":
-        await _add(call, registry, name)
+        async with _adding:
+            await _add(call, registry, name)
     return 0

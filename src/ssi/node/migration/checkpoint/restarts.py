@@ -23,7 +23,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from pathlib import Path
 
-from ssi.common.errors import NodeLost
+from ssi.common.errors import Denied, NodeLost
 from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.exits import read_zombie
 from ssi.node.base.marks import mark_process, read_inherited
@@ -306,11 +306,16 @@ class Restarts:
 
 
 async def check_file(source: Source, caller: Caller) -> None:
-    """Raise SsiError if a checkpoint is void: no node could restart it for `caller`."""
+    """Raise SsiError if no node could restart a checkpoint; Denied if only rights are wrong."""
     saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
-    check_rights(saved, caller)
-    await files.receive_images(source, saved, None)
-    await asyncio.to_thread(belongings.find_sizes, *saved.members.values())
+    try:
+        check_rights(saved, caller)
+        await files.receive_images(source, saved, None)
+        await asyncio.to_thread(belongings.find_sizes, *saved.members.values())
+    except CannotMove as error:
+        if error.number == errno.EPERM:
+            raise Denied(str(error)) from error
+        raise
 
 
 def check_rights(saved: SavedProcess, caller: Caller) -> None:

@@ -186,7 +186,9 @@ def find_sizes(*belongings: Belongings) -> dict[str, int]:
             if identify(there, follow=False) != file.identity:
                 raise CannotMove(f"{file.path} is another file by now")
             if _rights_of(status) != file.rights:
-                raise CannotMove(f"{file.path} has another owner or mode by now")
+                raise CannotMove(
+                    f"{file.path} has another owner or mode by now", number=errno.EPERM
+                )
             if file.writable and status.st_size >= file.size:
                 sizes[file.path] = status.st_size
             elif stat.S_ISREG(status.st_mode):
