@@ -106,9 +106,10 @@ def test_podman_runs_a_local_image(duo):
     look = "/bin/busybox", "cat", "/sys/fs/cgroup/memory.max", "/sys/class/net/eth0/operstate"
     for node in 1, 2, 1:
         assert duo.run(node, "podman", "run", "--rm", "-m32m", "tiny", *look) == f"{32 << 20}\nup\n"
-    duo.run(2, "sh", "-ec", "podman run -d --name nap tiny /bin/busybox sleep 1000; sync")
+    duo.run(2, "sh", "-ec", "podman run -dv v:/v --name nap tiny /bin/busybox sleep 1000; sync")
     assert "conmon" in duo.try_run(1, "cluster", "drain", "--check", "2").out
     duo.crash(2)
     duo.boot(2)
-    duo.wait_for_services()
+    duo.node(2).wait_until("test", "-s", "/run/node/podman.conf")
     duo.run(2, "sh", "-ec", "podman start nap; podman rm -ft0 nap")
+    assert duo.run(2, "ls", "/var/lib/containers/node2/volumes") == "v\n"
