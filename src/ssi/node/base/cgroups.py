@@ -75,14 +75,14 @@ def _resolve(file: str, value: str) -> str:
 
 
 def set_limits(unit: str, limits: Limits) -> None:
-    """Replace a cgroup's limits. The kernel may first have to write the unit's files out."""
+    """Replace a cgroup's limits. With O_NONBLOCK, the unit itself frees its excess memory."""
     wanted = dict(limits)
     # The CPU controller takes most of the meaning from nice values, so it waits for a need.
     for controller in {"memory", "pids", *(file.partition(".")[0] for file in wanted)}:
         write_bytes(TOP / "cgroup.subtree_control", f"+{controller}".encode())
     for file, value in (_UNLIMITED | wanted).items():
         if file in wanted or (TOP / unit / file).exists():
-            write_bytes(TOP / unit / file, _resolve(file, value).encode())
+            write_bytes(TOP / unit / file, _resolve(file, value).encode(), os.O_NONBLOCK)
 
 
 def make(unit: str, limits: Limits) -> str:

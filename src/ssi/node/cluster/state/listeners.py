@@ -58,7 +58,7 @@ Ports = Mapping[str, tuple[Port, ...]]
 """Ports by address or wildcard."""
 
 NamedPorts = tuple[tuple[PortNumber, NodeNumber], ...]
-"""TCP ports, each with the other node whose host name its unit has."""
+"""TCP ports, each with the node whose host name its server has."""
 
 
 def share_ports(view: View) -> int:

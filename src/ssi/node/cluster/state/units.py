@@ -33,6 +33,7 @@ class Links(Record):
     is_early: bool = False
     """Whether the unit prepares a node: it runs on each node, before the other units."""
     conflicts: tuple[str, ...] = ()
+    is_oneshot: bool = False
 
 
 def list_conflicting(links: Mapping[str, Links], names: Collection[str]) -> set[str]:

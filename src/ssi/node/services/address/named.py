@@ -22,19 +22,25 @@ def _list_named(state: State) -> list[Run]:
 
 
 def find_named(state: State, own: int) -> NamedPorts:
-    """Return such ports of node `own`, by the cgroups of its sockets; raises OSError."""
-    names = {}
-    for run in _list_named(state):
+    """Return such ports of node `own`, by the cgroups of its sockets; raises OSError.
+
+    While a unit elsewhere has this node's name, the other ports of the node's address count too.
+    """
+    names, runs = {}, _list_named(state)
+    is_away = any(run.named == own != run.node for run in runs)
+    for run in runs:
         if run.named != own:
             with contextlib.suppress(FileNotFoundError):
                 names[(cgroups.TOP / run.name).stat().st_ino] = run.named
     found = set()
     wanted = {Protocol.TCP: sockets.LISTENING[Protocol.TCP]}
-    for _, one in sockets.list_all(wanted) if names else ():
+    for _, one in sockets.list_all(wanted) if names or is_away else ():
         cgroup = read_attributes(one.attributes).get(_INET_DIAG_CGROUP_ID, b"")
         named = names.get(int.from_bytes(cgroup, sys.byteorder))
         if named and one.own in {ALL_IPV4, ALL_IPV6, node_address(own)}:
             found.add((one.own_port, named))
+        elif one.own == node_address(own):
+            found.add((one.own_port, own))
     return tuple(sorted(found))
 
 
@@ -47,8 +53,9 @@ def choose_detours(state: State) -> dict[int, tuple[int, int]]:
     found = [(port, named, one.node) for one in living for port, named in one.named]
     found += ((port, run.named, run.node) for run in _list_named(state) for port in run.ports)
     servers = state.listeners.find_nodes(state.view, ALL_IPV4) if found else {}
+    kept = {(port, node) for port, named, node in found if named == node}
     return {
         port: (named, node)
         for port, named, node in sorted(found, reverse=True)
-        if named not in {node, *servers.get(Port(Protocol.TCP, port), ())}
+        if (port, named) not in kept and named not in servers.get(Port(Protocol.TCP, port), ())
     }

@@ -307,6 +307,7 @@ class Catalog:
             beside,
             unit.name in self._early,
             tuple(self.list_related(unit, "Conflicts")),
+            unit.one("Type") == "oneshot",
         )
 
     def _list_wanted(self, target: str) -> list[str]:

@@ -58,6 +58,8 @@ def _avoid_cordon(state: State, unit: str, line: Entry) -> Entry:
     has_disk = any(disk.holder in chosen for disk in state.mounts.disks)
     if view.cordons.keys().isdisjoint(chosen) or has_disk:
         return line
+    if state.units.links.get(unit, _NO_LINKS).is_oneshot:
+        return line  # `uncordon` would interrupt the job, or repeat it
     service = _find_served(state, unit)
     names = [unit, *(name for name in state.units.links if _find_served(state, name) == service)]
     having = [

@@ -12,6 +12,7 @@ from ssi.common.addresses import node_name
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
 from ssi.common.textfile import read_text
+from ssi.node.base.surviving import surviving
 from ssi.node.cluster.state.state import State
 from ssi.node.services.units import demand
 
@@ -45,8 +46,9 @@ def keep(unit: str, first: int, directory: Path = DIRECTORY) -> int:
         return parse_node(name.removeprefix("node"))
     if name:
         raise UsageError(f"{path} has {name!r:.40}, and neither a node's name nor {OWN!r}")
-    directory.mkdir(parents=True, exist_ok=True)
-    with path.open("wb", buffering=0) as file:
-        file.write(f"{node_name(first)}\n".encode())
-        os.fsync(file.fileno())
+    with surviving(f"record the host name of {unit}"):  # the unit may be what cleans a full root
+        directory.mkdir(parents=True, exist_ok=True)
+        with path.open("wb", buffering=0) as file:
+            file.write(f"{node_name(first)}\n".encode())
+            os.fsync(file.fileno())
     return first

@@ -123,11 +123,12 @@ def test_a_cycle_blocks_no_start() -> None:
 def test_a_cordoned_node_gets_only_the_service_of_a_socket_that_it_has():
     members = Members()
     links = dict.fromkeys(["mail.socket", "mail.service", "new.service", "done.service"], Links())
+    links["job.service"] = Links(is_oneshot=True)
     members.apply(SetEnabled(dict.fromkeys(links, "2345"), links))
     members.apply(Reported(Run(Kind.UNIT, "mail.socket", 1, "boot", Active.ACTIVE), once=True))
     members.report("done", 1, Active.INACTIVE)
     members.apply(SetCordon(1, Cordon(), 2.0))
-    assert [members.wanted(node) for node in (1, 2)] == [["done", "mail", "mail"], ["new"]]
+    assert [members.wanted(node) for node in (1, 2)] == [["done", "job", "mail", "mail"], ["new"]]
     members.report("new", 2, Active.ACTIVE)
     members.apply(SetCordon(2, Cordon(), 2.0))
     assert members.wanted(2) == ["new"]
