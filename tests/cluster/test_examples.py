@@ -15,8 +15,8 @@ from support.person import Person
 
 SCRIPTS = sorted(path for path in TOP.glob("examples/*.py") if os.access(path, os.X_OK))
 EXAMPLES = ["demo.py", *slowly(*(path.name for path in SCRIPTS if path.name != "demo.py"))]
-TIMEOUT_S = 400
-"""An example takes two minutes at most on a machine that does nothing else."""
+TIMEOUT_S = 900
+"""repair.py takes five minutes on a busy machine."""
 
 BUSY = "TOKEN=2000\n"
 """The ssiuml.conf of a person whose machine does other things as well."""

@@ -129,6 +129,9 @@ setsid sh -c 'seq 100000 | (until [ -e go ]; do sleep 1; done; wc -l; hostname)'
 def test_a_drain_empties_a_machine(machines):
     alpha, beta, _ = machines
     alpha.run(WORK)
+    # The test's own login would block the drain.
+    subprocess.run(["ssh", "-F", alpha.config, "-O", "exit", "machine"], check=True)
+    wait_until(lambda: "sshd" not in beta.try_run("cluster drain --check 1").out, "the login ends")
     beta.run("cluster drain 1")
     assert beta.run("cat /sys/fs/cgroup/nap.service/pids.max") == "9\n"
     wanted = "100000\nnode2\nnode1\nnode1\n"
