@@ -73,6 +73,8 @@ class KeptProgram(Record):
     limits: tuple[int, ...] = ()
     nice: int = 0
     """A long job has the soft and hard resource limits, and the nice value, of its user."""
+    saves: bool = False
+    """Whether the program's stop needs the cluster, for a last checkpoint."""
 
     def __post_init__(self) -> None:
         texts = (self.name, self.path, self.user, self.as_group, self.log, self.group, *self.args)

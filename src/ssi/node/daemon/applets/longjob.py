@@ -72,6 +72,7 @@ async def _add(call: Invocation, registry: Registry, name: str) -> None:
         reject=os.EX_TEMPFAIL,
         limits=tuple(read_limits(request.pid)[: 2 * resource.RLIMIT_RTTIME]),
         nice=os.getpriority(os.PRIO_PROCESS, request.pid),
+        saves=True,
     )
     await registry.register([program], [Slot(program=name)], None)
 

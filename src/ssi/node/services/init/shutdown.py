@@ -155,14 +155,15 @@ class ShutdownDriver:
             await self._cluster.changes.wait_for(lambda: self._state is not NodeState.SHUTDOWN)
 
     def _have_all_stopped(self) -> bool:
-        """Whether services have ended on all nodes, and entries for a shutdown have run."""
+        """Whether units and long jobs have ended on all nodes, and entries for a shutdown have run."""
         state = self._cluster.state
         if self._phase is not ShutdownPhase.STOPPING:
             return True
+        instances = state.services.list_instances(state.view)
         return (
             self._engine.is_idle(Kind.ENTRY)
             and not state.runs.are_held(state.view, Kind.UNIT)
-            and not state.runs.are_held(state.view, Kind.SLOT)  # a long job is being saved
+            and not any(one.is_held and one.program.saves for one in instances)
             and is_through(state, actions=("shutdown",))
         )
 
