@@ -353,15 +353,17 @@ static pid_t fork_as(pid_t pid, const char *path)
 {
 	CLOSED const int cgroup = *path ? open(path, O_PATH | O_DIRECTORY | O_CLOEXEC) : -1;
 	struct clone_args args = {
-		.flags = cgroup < 0 ? 0 : CLONE_INTO_CGROUP,
-		.cgroup = cgroup < 0 ? 0 : (uint64_t)cgroup,
 		.exit_signal = SIGCHLD,
 		.set_tid = pid ? (uint64_t)(uintptr_t)&pid : 0,
 		.set_tid_size = pid ? 1 : 0,
 	};
 
-	if (*path && cgroup < 0 && errno != ENOENT)
+	if (cgroup >= 0) {
+		args.flags = CLONE_INTO_CGROUP;
+		args.cgroup = (unsigned int)cgroup;
+	} else if (*path && errno != ENOENT) {
 		return -1;
+	}
 	return (pid_t)syscall(__NR_clone3, &args, sizeof(args));
 }
 
