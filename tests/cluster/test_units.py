@@ -63,7 +63,7 @@ def test_a_service_is_controlled_from_any_node(trio: Cluster) -> None:
         "ExecStartPre=/bin/echo hello from %n",
         SLEEP,
         "ExecReload=/bin/sh -c 'echo $MAINPID >/tmp/one.reloaded'",
-        "CPUWeight=50",
+        "IOWeight=50",
     )
     assert control(trio, "is-active one") == Result(3, "inactive\n", "")
     assert control(trio, "is-enabled one") == Result(1, "disabled\n", "")
@@ -76,7 +76,7 @@ def test_a_service_is_controlled_from_any_node(trio: Cluster) -> None:
     assert trio.run(3, "where_pid", first).strip() == show(trio, "one", "Nodes") == "1"
     wait_logged(trio, "one", "node1 one: hello from one.service")
     status = must(trio, "status one", 3)
-    for line in "active (running)", f"{first} /bin/sleep infinity", "Ignored: CPUWeight=", "hello":
+    for line in "active (running)", f"{first} /bin/sleep infinity", "Ignored: IOWeight=", "hello":
         assert line in status
     assert "one.service" in must(trio, "list-units --type=service --state=running")
     assert SLEEP in must(trio, "cat one")
@@ -434,7 +434,7 @@ def test_the_next_node_goes_on_with_orders_and_timers(trio: Cluster) -> None:
     for name in "started", "stopped":
         write_unit(trio, f"{name}.service", SLEEP)
     for name in "once", "tick":
-        noting = "ExecStart=/bin/sh -c 'echo %H >>/tmp/%N; sync /tmp/%N'"
+        noting = "ExecStart=/bin/sh -c 'echo node${SSI_NODE} >>/tmp/%N; sync /tmp/%N'"
         write_unit(trio, f"{name}.service", "Type=oneshot", noting)
     write_unit(trio, "tick.timer", "OnCalendar=*:*:0/2")
     trio.run(2, "sh", "-c", "systemctl enable stopped && telinit q")
@@ -480,7 +480,11 @@ def test_the_journal_has_all_bytes_of_a_long_line(trio: Cluster) -> None:
 
 def test_timers_go_on_after_a_failover_as_if_there_were_none(trio: Cluster) -> None:
     for name in "often", "once":
-        write_unit(trio, f"{name}.service", "ExecStart=sh -c 'echo %H >>/srv/%N; sync /srv/%N'")
+        write_unit(
+            trio,
+            f"{name}.service",
+            "ExecStart=sh -c 'echo node${SSI_NODE} >>/srv/%N; sync /srv/%N'",
+        )
     write_unit(trio, "often.timer", "OnBootSec=1", "OnUnitActiveSec=3")
     write_unit(trio, "once.timer", "OnActiveSec=100ms")
     must(trio, "start often.timer once.timer")

@@ -155,7 +155,7 @@ class ShutdownDriver:
             await self._cluster.changes.wait_for(lambda: self._state is not NodeState.SHUTDOWN)
 
     def _have_all_stopped(self) -> bool:
-        """Whether units and long jobs have ended on all nodes, and entries for a shutdown have run."""
+        """Whether all units and long jobs have ended, and entries for a shutdown have run."""
         state = self._cluster.state
         if self._phase is not ShutdownPhase.STOPPING:
             return True
