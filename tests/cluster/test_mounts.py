@@ -214,7 +214,7 @@ def test_a_further_gfs2_disk_is_found_under_any_name(trio: Cluster) -> None:
 
 WRITER = """\
 [Service]
-ExecStart=/bin/sh -c 'echo node${SSI_NODE} >>/srv/held/starts; sync /srv/held/starts; exec sleep infinity'
+ExecStart=/bin/sh -c 'echo node${SSI_NODE} >>/srv/held/starts; sync; exec sleep infinity'
 """
 
 
