@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import select
@@ -14,8 +15,8 @@ from ssi.common.wire import Record
 
 _ROOM = 4095
 """Of the line discipline; further bytes wait in the terminal's buffers."""
-_SMALL, _LARGE = 256, 3584
-"""The buffers hold most if they get small pieces, and then one large piece."""
+_PIECES = 1792, 256
+"""The writes that fill the kernel's largest buffers and its smallest without a gap."""
 _INPUT, _OUTPUT, _LOCAL, _KEYS = 0, 1, 3, 6
 """Places in the result of tcgetattr."""
 
@@ -70,18 +71,39 @@ def take(master: int, slave: int) -> Queues:
     return Queues(typed, written, is_stopped)
 
 
+def _write_pieces(fd: int, data: bytes, size: int) -> bytes:
+    """Write until the terminal is full; return the rest."""
+    with contextlib.suppress(BlockingIOError):
+        while data:
+            data = data[os.write(fd, data[:size]) :]
+    return data
+
+
+def _enlarge(reader: int, writer: int, count: int) -> None:
+    """Give an empty terminal spare small buffers, which the kernel hands out beyond its limit."""
+    if count > _ROOM:
+        for _ in range(2):  # the first round gets rid of a used large buffer
+            _write_pieces(writer, bytes(count), min(_PIECES))
+            list(_read_pieces(reader))
+
+
 def _fill(reader: int, writer: int, data: bytes) -> None:
     # Unlike a write, this call has passed the line discipline when it returns.
     for byte in data[:_ROOM]:
         fcntl.ioctl(reader, termios.TIOCSTI, bytes([byte]))
     rest = data[_ROOM:]
-    while rest:
-        rest = rest[os.write(writer, rest if len(rest) <= _LARGE else rest[:_SMALL]) :]
+    for size in _PIECES:
+        rest = _write_pieces(writer, rest, size)
+    if rest:
+        raise OSError(errno.ENOBUFS, f"a terminal has no room for {len(rest)} unread bytes")
 
 
 def put(master: int, slave: int, queues: Queues) -> None:
     """Fill an empty terminal through descriptors that do not block; raises OSError."""
     if queues.typed or queues.written:
+        with _plain(slave, has_lines=False):
+            _enlarge(master, slave, len(queues.written))
+            _enlarge(slave, master, len(queues.typed))
         with _plain(slave, has_lines=True):
             _fill(master, slave, queues.written)
             _fill(slave, master, queues.typed)

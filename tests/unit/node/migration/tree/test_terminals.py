@@ -54,17 +54,37 @@ def test_unread_bytes_stay_and_are_copied(typed, is_raw):
     assert observe(copy, terminals.open_slave(copy)) == expected
 
 
-@pytest.mark.parametrize("size", [1, 7, 256, 500, 512, 1024, 1792, 2048, 3000])
-def test_a_full_terminal_loses_nothing(size):
-    master, slave = os.openpty()
-    tty.setraw(slave)
-    os.set_blocking(slave, False)
+def fill(master, slave, size):
     sent = b""
     for _ in range(3):
         with contextlib.suppress(BlockingIOError):
             while piece := os.urandom(size):
                 sent += piece[: os.write(slave, piece)]
         select.select([master], [], [], 0)
+    return sent
+
+
+def open_raw():
+    master, slave = os.openpty()
+    tty.setraw(slave)
+    os.set_blocking(slave, False)
+    return master, slave
+
+
+@pytest.mark.parametrize("size", [1, 7, 256, 500, 512, 1024, 1792, 2048, 3000])
+def test_a_full_terminal_loses_nothing(size):
+    master, slave = open_raw()
+    check_copy(master, slave, fill(master, slave, size))
+
+
+def test_a_terminal_that_holds_more_than_a_new_one_loses_nothing():
+    master, slave = open_raw()
+    fill(master, slave, 256)
+    read_all(master)  # the kernel keeps the small buffers
+    check_copy(master, slave, fill(master, slave, 1000) + fill(master, slave, 200))
+
+
+def check_copy(master, slave, sent):
     copy = terminals.make(terminals.read(master))
     assert observe(master, slave)[-1] == sent
     assert observe(copy, terminals.open_slave(copy))[-1] == sent
