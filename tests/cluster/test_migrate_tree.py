@@ -265,15 +265,38 @@ print("connects", flush=True)
 client.connect("socket")
 print(client.recv(6).decode())
 """
+JOBSERVER = """
+import os, time
+os.mkfifo("GMfifo1")
+pipe = os.open("GMfifo1", os.O_RDWR)
+open("ready", "w").close()
+for _ in range(3):
+    os.read(pipe, 1)
+open("got", "w").close()
+"""
+LATE_WRITER = """
+import os, time
+print("waits", flush=True)
+while not os.path.exists("connect"):
+    time.sleep(0.1)
+print("connects", flush=True)
+os.write(os.open("GMfifo1", os.O_RDWR), b"+")
+while not os.path.exists("got"):
+    time.sleep(0.1)
+print("served")
+"""
 
 
-def test_clients_that_connect_late_in_a_move_are_served(trio):
+@pytest.mark.parametrize(
+    ("server", "client"), [(LISTENER, LATE_CLIENT), (JOBSERVER, LATE_WRITER)], ids=["unix", "fifo"]
+)
+def test_clients_that_connect_late_in_a_move_are_served(trio, server, client):
     def wait_for(word):
         wait_until(lambda: job.run(1, "cat client?").count(word) == 3, f"each client {word}")
 
-    job = Job(trio, 2, shlex.join(["python3", "-c", LISTENER]))
+    job = Job(trio, 2, shlex.join(["python3", "-c", server]))
     for node in 1, 2, 3:
-        job.detach(node, shlex.join(["python3", "-c", LATE_CLIENT]), f"client{node}")
+        job.detach(node, shlex.join(["python3", "-c", client]), f"client{node}")
     wait_for("waits")
     there, reached = f"/sysroot{job.directory}", "/run/ssi/public/fault.reached"
     script = f"""rm -f {reached}; (

@@ -42,7 +42,7 @@ class Shared:
         Syncs(space.rpc, ics, space.foreign.judges)
         UnixSockets(cluster, ics, space.porter, space.rpc, space.device)
         taking = Taking(cluster, space.porter)
-        fifos = Fifos(cluster, ics, space.porter, space.rpc, space.device)
+        fifos = Fifos(space.fifo_homes, ics, space.porter, space.rpc, space.device)
         self._parts = [taking.run, fifos.run, devices.run]
         if features.FUTEXES:
             self._parts.append(Futexes(space.rpc, ics, launcher).run)

@@ -25,6 +25,7 @@ from ssi.node.migration.move.pinning import Pinning
 from ssi.node.migration.obstacles.obstacles import Obstacles
 from ssi.node.migration.tree.commons import Commons
 from ssi.node.objects.connections.connections import Connections
+from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.objects.relay.relays import Relays
 from ssi.node.porter.porter import Porter
 from ssi.node.process.attributes import AttributeCalls
@@ -70,7 +71,8 @@ class ProcessSpace:
         relays = Relays(self.porter, self.bodies)
         self.connections = Connections(settings, cluster, self.rpc, ics)
         self.obstacles = Obstacles(self.locator, self.foreign, self.connections, ics)
-        self.commons = Commons(cluster, self.porter)
+        self.fifo_homes = FifoHomes(cluster)
+        self.commons = Commons(self.fifo_homes, self.porter)
         equipment = Equipment(
             Criu(),
             self._barrier,

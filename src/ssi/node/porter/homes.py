@@ -104,8 +104,8 @@ class Homes:
             raise OSError(full, os.strerror(full))
         return self.find(name)
 
-    async def release(self, name: str) -> None:
+    async def release(self, name: str, successor: Home | None = None) -> None:
         """Release a name; return when this node's replica shows the release."""
         if self.is_here(name):
-            self._cluster.propose(Release(self._table, name, self.own))
+            self._cluster.propose(Release(self._table, name, self.own, successor))
             await self._cluster.changes.wait_for(lambda: not self.is_here(name))

@@ -140,16 +140,19 @@ class Claim(Operation[Objects], kind="claim"):
 
 
 class Release(Operation[Objects], kind="release"):
-    """Free a name, if `home` is its home."""
+    """Free a name, or give it to `successor`, if `home` is its home."""
 
     table: Table
     name: str
     home: Home
+    successor: Home | None = None
 
     def apply(self, now: Objects, _: View) -> Objects:
         if now.homes[self.table].get(check_name(self.table, self.name)) != self.home:
             return now
         homes = {name: at for name, at in now.homes[self.table].items() if name != self.name}
+        if self.successor:
+            homes[self.name] = self.successor
         return Objects({**now.homes, self.table: homes})
 
 

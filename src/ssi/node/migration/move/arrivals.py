@@ -171,7 +171,7 @@ class Arrivals:
         async with contextlib.AsyncExitStack() as stack:
             if arrival.is_tree:
                 self._commons.hold_signals(arrival.move, arrival.pids)
-                self._commons.hold_clients(arrival.move, arrival.directory)
+                self._commons.hold_clients(arrival.move, arrival.directory, is_source=False)
                 await self._descendants.make_room(arrival)
                 arrival.copies = self._commons.make_copies(arrival.directory)
                 stack.push_async_callback(arrival.copies.close)

@@ -217,7 +217,7 @@ class Handover:
         if any(map(self._criu.has_events, watches, watches.values())):
             raise Changed("a watched file has changed (inotify)", number=errno.EAGAIN)
         if departure.is_tree:
-            self._commons.hold_clients(departure.move, departure.directory)
+            self._commons.hold_clients(departure.move, departure.directory, is_source=True)
         await self._check_newcomers(departure)
         self._kernel.hit("departure-sent", departure.dump.criu.pid)
         if departure.goes_home or departure.takes_place:
@@ -396,7 +396,7 @@ class Handover:
         for body in departure.bodies:
             self._bodies.apply(body, on_leave)
         if departure.is_tree:
-            await self._commons.release(departure.first.pid, departure.directory)
+            await self._commons.release(departure.first.pid, departure.directory, departure.target)
         others = {one.pid: self._make_verdict(departure, one) for one in departure.descendants}
         departure.dump.decide(self._make_verdict(departure, departure.first), others)
         if failure := await self._await_done(departure):

@@ -16,14 +16,13 @@ from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.wire import Natural, Record
 from ssi.node.base.smallfiles import read_bytes, write_bytes
-from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.objects import Table
+from ssi.node.cluster.state.objects import Home
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
 from ssi.node.migration.tree import fifos, servers, terminals
 from ssi.node.migration.tree.gates import GateKind, Gates
+from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.porter.frames import ObjectKind
-from ssi.node.porter.homes import Homes
 from ssi.node.porter.porter import Porter
 from ssi.node.porter.program import close_all
 from ssi.node.process.descriptors import flags_of
@@ -36,7 +35,7 @@ logger = logging.getLogger(__name__)
 
 IMAGE = "commons.img"
 CLAIM_S = 10.0
-"""The ghosts on the source close a FIFO within this time, or an outsider has opened it."""
+"""A former home gives a FIFO up within this time, unless an outsider has it open."""
 _FLAGS = os.O_ACCMODE | os.O_NONBLOCK | os.O_APPEND
 
 
@@ -147,19 +146,26 @@ class Commons:
 
     make_copies = staticmethod(Copies)
 
-    def __init__(self, cluster: Cluster, porter: Porter) -> None:
-        self._homes = Homes(cluster, Table.FIFO)
+    def __init__(self, homes: FifoHomes, porter: Porter) -> None:
+        self._homes = homes
         self._porter = porter
         self._gates = Gates()
-        self.open_gates = self._gates.open_all
+
+    def open_gates(self, move: str) -> None:
+        """Let all go on that wait for a move."""
+        self._gates.open_all(move)
+        self._homes.end_move(move)
 
     def hold_signals(self, move: str, pids: Iterable[int]) -> None:
         """Let this node's senders of signals wait for `open_gates`."""
         self._gates.close(move, GateKind.PROCESS, pids)
 
-    def hold_clients(self, move: str, directory: Path) -> None:
-        """Let the clients of a dumped family's Unix sockets wait for `open_gates`."""
-        self._gates.close(move, GateKind.SOCKET, (one.file_inode for one in _load(directory).bound))
+    def hold_clients(self, move: str, directory: Path, *, is_source: bool) -> None:
+        """Let the clients of a dumped family's Unix sockets and FIFOs wait for `open_gates`."""
+        objects = _load(directory)
+        self._gates.close(move, GateKind.SOCKET, (one.file_inode for one in objects.bound))
+        moves = self._homes.departing if is_source else self._homes.arriving
+        moves[move] = [one.name for one in objects.pipes]
 
     def list_fifos(self, inside: Insiders) -> list[str]:
         """Return the paths of the FIFOs that go along; may wait for the root."""
@@ -195,9 +201,12 @@ class Commons:
         now = [fifos.read(path, inside) for path in self.list_fifos(inside)]
         return any(one not in now for one in objects.pipes)
 
-    async def release(self, first: int, directory: Path) -> None:
+    async def release(self, first: int, directory: Path, target: int) -> None:
         """Prepare a held family for its end on this node."""
-        if _load(directory).ptys:
+        objects = _load(directory)
+        for fifo in objects.pipes:
+            await self._homes.release(fifo.name, Home(target, self._homes.view.boot_of(target)))
+        if objects.ptys:
             await asyncio.to_thread(terminals.detach_all, Insiders(first, is_tree=True))
 
     async def claim(self, first: int, directory: Path) -> None:

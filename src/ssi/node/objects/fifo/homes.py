@@ -49,6 +49,10 @@ class FifoHomes(homes.Homes):
         """The kernel's last requests, so that a repeated request does not count twice."""
         self._leaving: set[str] = set()
         """The FIFOs whose release has not reached all nodes yet."""
+        self.departing: dict[str, list[str]] = {}
+        """By move: the pipes that a family takes away. Opens wait."""
+        self.arriving: dict[str, list[str]] = {}
+        """By move: the pipes that a family brings, and uses before it has opened them."""
         self._lingering: dict[str, asyncio.TimerHandle] = {}
         self._tasks = Tasks()
         self.is_used: Callable[[str], bool] = lambda _: False
@@ -61,7 +65,8 @@ class FifoHomes(homes.Homes):
 
     def stays_here(self, name: str) -> bool:
         """Return whether the pipe is here, with all its ends, and stays."""
-        return self.is_here(name) and name not in self._leaving | self.list_gathering()
+        unsettled = self._leaving.union(self.list_gathering(), *self.departing.values())
+        return self.is_here(name) and name not in unsettled
 
     def list_gathering(self) -> set[str]:
         """Return the FIFOs that are to be gathered here."""
@@ -95,7 +100,13 @@ class FifoHomes(homes.Homes):
         replace_file(self._path, wire.encode(_Saved(self._own, list(self._seen))))
 
     def _is_idle(self, name: str) -> bool:
-        return not self._own[name] and not self.is_used(name)
+        is_arriving = any(name in names for names in self.arriving.values())
+        return not (self._own[name] or self.is_used(name) or is_arriving)
+
+    def end_move(self, move: str) -> None:
+        """Treat the pipes of a move like all others again."""
+        for name in *self.departing.pop(move, ()), *self.arriving.pop(move, ()):
+            self.release_later(name)
 
     def release_later(self, name: str) -> None:
         """Release an unused pipe after a delay."""

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
@@ -19,9 +18,9 @@ class Fifos:
     """Connects the parts of the FIFO service."""
 
     def __init__(
-        self, cluster: Cluster, ics: Ics, porter: Porter, rpc: Rpc, device: Device
+        self, homes: FifoHomes, ics: Ics, porter: Porter, rpc: Rpc, device: Device
     ) -> None:
-        self._homes = FifoHomes(cluster)
+        self._homes = homes
         self._porter = porter
         self._ends = FifoEnds(self._homes, porter, rpc, ics)
         self._pipes = Pipes(self._homes, porter, rpc, ics)
