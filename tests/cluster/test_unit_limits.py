@@ -99,6 +99,14 @@ def test_a_unit_may_write_more_than_its_memory(duo):
     duo.run(1, "systemctl", "start", "writer")
 
 
+def test_a_units_start_leaves_a_containers_mounts_alone(duo):
+    duo.run(1, "sh", "-ec", "mkdir /run/node/inner; /bin/mount -t tmpfs none /run/node/inner")
+    write_unit(duo, "brief", "Type=oneshot", "ExecStart=true", "RuntimeDirectory=brief")
+    duo.run(1, "systemctl", "start", "brief")
+    assert "/inner " in duo.run(1, "cat", "/proc/mounts")
+    duo.run(1, "/bin/umount", "/run/node/inner")
+
+
 @pytest.mark.slow
 def test_podman_runs_a_local_image(duo):
     install_packages(duo, "podman", "busybox-static", "nftables", "fuse-overlayfs", "aardvark-dns")

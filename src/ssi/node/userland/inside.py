@@ -20,6 +20,7 @@ T = TypeVar("T")
 _CLONE_FS = 0x200
 _CLONE_NEWNS = 0x20000
 _MS_BIND = 0x1000
+_MS_REC = 0x4000
 _MS_SLAVE = 0x80000
 _MNT_DETACH = 2
 
@@ -28,7 +29,7 @@ def _show_one_run(*, own: bool) -> None:
     """Hide the shared /run, or the node's own, from the calling thread; raises OSError."""
     if LIBC.unshare(_CLONE_NEWNS):
         raise OSError(ctypes.get_errno(), "copying the userland's mounts")
-    number = call_mount("", Path("/"), "", _MS_SLAVE, "")
+    number = call_mount("", Path("/"), "", _MS_REC | _MS_SLAVE, "")
     if not number and own:
         number = call_mount("/run/node", Path("/run"), "", _MS_BIND, "")
     elif not number and LIBC.umount2(b"/run/node", _MNT_DETACH):
