@@ -109,7 +109,7 @@ class Showing:
         with self._typing("exec", node, "--", *argv):
             done = self.cluster.node(node).run(*argv, env=WHOLE)
             self._show_output((done.stdout + done.stderr).strip("\n").splitlines())
-        return done.stdout + done.stderr
+        return str(done.stdout + done.stderr)
 
     def begin(self, node: int, *argv: str) -> Job:
         """Run `argv` in a node, in the background, until its input ends."""

@@ -1,36 +1,82 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Runs in a node: `client.py HOST:PORT` sends each input line to etcd, and prints the result.
+"""A client for each member, in the test's own process: it writes and reads one key."""
 
-A line is a number and put, get or stale. The number is also the value of a put.
-"""
+from __future__ import annotations
 
 import base64
+import contextlib
 import http.client
+import itertools
 import json
-import sys
+import math
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-KEY = base64.b64encode(b"register").decode()
+from history import Operation
+
+from ssi.testing import Node, wait_until
+
+PATIENCE_S = 180
 
 
-def call(method: str, **fields: object) -> dict[str, Any]:
-    """Return etcd's answer, or raise OSError or HTTPException."""
-    connection = http.client.HTTPConnection(sys.argv[1], timeout=3)
-    connection.request("POST", f"/v3/kv/{method}", json.dumps({"key": KEY, **fields}))
-    response = connection.getresponse()
-    if response.status != http.client.OK:
-        raise OSError(response.reason)
-    return dict(json.load(response))
+def encode(value: object) -> str:
+    """Return a key or a value as etcd takes it."""
+    return base64.b64encode(str(value).encode()).decode()
 
 
-for number, verb in map(str.split, sys.stdin):
-    try:
-        if verb == "put":
-            call("put", value=base64.b64encode(number.encode()).decode())
-            result = number
-        else:
-            found = call("range", serializable=verb == "stale").get("kvs")
-            result = base64.b64decode(found[0]["value"]).decode() if found else "0"
-    except (OSError, http.client.HTTPException):
-        result = "unknown"
-    print(number, result, flush=True)
+def call(node: Node, method: str, **fields: object) -> dict[str, Any] | None:
+    """Return etcd's answer; None if the result is unknown."""
+    connection = http.client.HTTPConnection("127.0.0.1", node.forward(2379), timeout=3)
+    with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
+        connection.request("POST", f"/v3/kv/{method}", json.dumps({"key": encode("x"), **fields}))
+        with connection.getresponse() as response:
+            return json.load(response) if response.status == http.client.OK else None
+    return None
+
+
+class Clients:
+    """The clients and their history. A `serializable` read asks no other member."""
+
+    def __init__(self, nodes: list[Node], *, serializable: bool = False) -> None:
+        self.history: list[Operation] = []
+        self._nodes = nodes
+        self._serializable = serializable
+        self._numbers = itertools.count(1)
+        self._done = threading.Event()
+
+    def _work(self, node: Node) -> None:
+        while not self._done.wait(0.1):
+            value, start = next(self._numbers), time.monotonic()
+            end = time.monotonic() if call(node, "put", value=encode(value)) else math.inf
+            self.history.append(Operation(node.number, True, value, start, end))
+            start = time.monotonic()
+            if answer := call(node, "range", serializable=self._serializable):
+                value = int(base64.b64decode(answer["kvs"][0]["value"])) if "kvs" in answer else 0
+                self.history.append(Operation(node.number, False, value, start, time.monotonic()))
+
+    @contextlib.contextmanager
+    def working(self) -> Iterator[None]:
+        """Let the clients write and read during the block."""
+        with ThreadPoolExecutor(len(self._nodes)) as pool:
+            results = pool.map(self._work, self._nodes)
+            try:
+                self.wait_served()
+                yield
+                self.wait_served()
+            finally:
+                self._done.set()
+            list(results)
+
+    def wait_served(self, *nodes: Node, writes: bool = True) -> None:
+        """Wait until each of these nodes, or of all, has answered three new writes or reads."""
+        now = time.monotonic()
+
+        def is_served() -> bool:
+            new = (one for one in self.history if now < one.start and one.end < math.inf)
+            served = [one.node for one in new if one.writes == writes]
+            return all(served.count(node.number) >= 3 for node in nodes or self._nodes)
+
+        wait_until(is_served, f"etcd serves on {nodes or 'all nodes'}", timeout=PATIENCE_S)

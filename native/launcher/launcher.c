@@ -820,6 +820,8 @@ int main(int argc, char **argv)
 	close(space);
 	if (settle())
 		return fail("signals");
+	if (!strcmp(argv[1], "0")) /* a separate machine has nothing foreign */
+		serve_forever();
 	kept = calloc(1, sizeof(*kept));
 	if (!kept)
 		return fail("memory");

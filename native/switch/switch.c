@@ -83,10 +83,27 @@ enum {
 	DELAYED_FRAMES = 1 << 16,
 	DELAYED_BYTES = 64 << 20,
 	PPM = 1000000,
+	REORDER_US = 100000, /* a reordered frame is so much later at most */
 	LONGEST_DELAY_US = 60 * 1000000,
 };
 
-enum request_kind { ATTACH = 1, DETACH, STATS, CLEAR, GROUP, LINK, COMMIT, DIRECT, PUBLISH, SOURCE, SEND, ROUTE };
+enum request_kind {
+	ATTACH = 1,
+	DETACH,
+	STATS,
+	CLEAR,
+	GROUP,
+	LINK,
+	COMMIT,
+	DIRECT,
+	PUBLISH,
+	SOURCE,
+	SEND,
+	ROUTE,
+	DISORDER,
+	SEPARATE,
+	COUNT,
+};
 enum report_kind { DONE = 1, CLOSED };
 enum port_kind { NODE, UPLINK, CLUSTER, TRUNK, TRUNK_IN, PORT_KINDS };
 enum network { INTERCONNECT, TEST_NETWORK, NETWORKS };
@@ -101,6 +118,9 @@ enum { TAG_CONTROL = 0xffff, TAG_TIMER = 0xfffe };
  * SOURCE: packets from the cluster address `address` (all zeros: none) take the way out `node`.
  * SEND: the supervisor's own frame, which follows the request, goes to `node` whatever the faults.
  * ROUTE: `node` is behind the trunk `peer` until its DETACH. A trunk may send only for such nodes.
+ * DISORDER: after LINK, the shares of that link's frames that are reordered and doubled.
+ * SEPARATE: all frames belong to the test network.
+ * COUNT: the answer's `faulted` is the test network's frames so far on the links with a fault in the draft.
  */
 struct request {
 	uint32_t kind, port, node;
@@ -108,9 +128,12 @@ struct request {
 		struct {
 			uint32_t peer;
 			union {
-				uint32_t drop_ppm, source;
+				uint32_t drop_ppm, source, reorder_ppm;
 			};
-			uint32_t delay_us, jitter_us;
+			union {
+				uint32_t delay_us, duplicate_ppm;
+			};
+			uint32_t jitter_us;
 		};
 		unsigned char address[16]; /* an IPv4 address is mapped to IPv6 */
 	};
@@ -152,7 +175,7 @@ struct port {
 };
 
 struct link {
-	uint32_t drop_ppm, delay_us, jitter_us;
+	uint32_t drop_ppm, delay_us, jitter_us, reorder_ppm, duplicate_ppm;
 };
 
 struct faults {
@@ -166,6 +189,8 @@ static struct faults draft, active[NETWORKS];
 static struct frames delayed = TAILQ_HEAD_INITIALIZER(delayed); /* the soonest first */
 static size_t delayed_count, delayed_bytes;
 static uint64_t last_due[NETWORKS][NODES][NODES], timer_due, gathered_due;
+static uint64_t traffic[NODES][NODES];
+static bool is_separate;
 static unsigned plugged_nodes;
 static unsigned char batch[BATCH][FRAME_BYTES];
 static unsigned director;
@@ -204,6 +229,11 @@ static uint32_t random_below(uint32_t bound)
 	z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9U;
 	z = (z ^ (z >> 27)) * 0x94d049bb133111ebU;
 	return (uint32_t)((z ^ (z >> 31)) % bound);
+}
+
+static bool happens(uint32_t ppm)
+{
+	return ppm && random_below(PPM) < ppm;
 }
 
 static uint32_t tag_of(const struct port *port)
@@ -544,9 +574,14 @@ static void send_frames(struct port *port, struct iovec *parts, unsigned count)
 
 /* ---- delayed frames ---- */
 
+static bool is_tagged(const unsigned char *frame)
+{
+	return frame[12] == 0x81 && !frame[13];
+}
+
 static enum network network_of(const unsigned char *frame)
 {
-	return frame[12] == 0x81 && !frame[13] ? TEST_NETWORK : INTERCONNECT;
+	return is_separate || is_tagged(frame) ? TEST_NETWORK : INTERCONNECT;
 }
 
 static void insert_delayed(struct frame *frame)
@@ -596,6 +631,8 @@ static void delay(struct port *from, struct port *to, const struct link *link, c
 	uint64_t due = now_ns() + wait * 1000;
 
 	frame->due = *last = due > *last ? due : *last;
+	if (happens(link->reorder_ppm))
+		frame->due += (uint64_t)random_below(REORDER_US) * 1000;
 	frame->from = from->node;
 	frame->to = to->node;
 	insert_delayed(frame);
@@ -822,28 +859,45 @@ static void append(struct run *run, struct port *to, const struct iovec *part)
 	run->parts[run->count++] = *part;
 }
 
+/* Whether a frame is ARP, or a neighbour solicitation or advertisement of IPv6. */
+static bool finds_neighbour(const unsigned char *frame, size_t length)
+{
+	const unsigned char *packet = frame + HEADER_BYTES;
+
+	if (length > HEADER_BYTES + IP6_BYTES && is_packet6(frame, length))
+		return packet[6] == IPPROTO_ICMPV6 && (packet[IP6_BYTES] == 135 || packet[IP6_BYTES] == 136);
+	return length >= HEADER_BYTES && is_arp(frame);
+}
+
 static void pass(struct port *from, struct port *to, const struct iovec *part, struct run *run)
 {
 	const unsigned char *frame = part->iov_base;
 	const enum network network = network_of(frame);
 	const struct faults *faults = &active[network];
 	const struct link *link = &faults->link[from->node][to->node];
+	const size_t tag = is_tagged(frame) ? VLAN_BYTES : 0;
+	const bool is_split = faults->group[from->node] != faults->group[to->node];
+	const bool is_slow = link->delay_us || link->jitter_us || link->reorder_ppm;
 
 	/* Without ARP, a cut in one direction would soon be a cut in both. */
-	if (network == TEST_NETWORK && part->iov_len >= HEADER_BYTES + VLAN_BYTES && is_arp(frame + VLAN_BYTES)) {
+	if (network == TEST_NETWORK && finds_neighbour(frame + tag, part->iov_len - tag)) {
 		append(run, to, part);
 		return;
 	}
-	if (faults->group[from->node] != faults->group[to->node] ||
-	    (link->drop_ppm && random_below(PPM) < link->drop_ppm)) {
+	/* The kernels send IPv6 multicasts by themselves. */
+	if (network == TEST_NETWORK && frame[0] != 0x33)
+		traffic[from->node][to->node]++;
+	if (is_split || happens(link->drop_ppm)) {
 		from->counters.faulted++;
 		return;
 	}
-	/* After a delay is removed, a new frame still follows the delayed frames. */
-	if (link->delay_us || link->jitter_us || (delayed_count && last_due[network][from->node][to->node] > now_ns()))
-		delay(from, to, link, part);
-	else
-		append(run, to, part);
+	for (int copies = happens(link->duplicate_ppm) ? 2 : 1; copies; copies--) {
+		/* After a delay is removed, a new frame still follows the delayed frames. */
+		if (is_slow || (delayed_count && last_due[network][from->node][to->node] > now_ns()))
+			delay(from, to, link, part);
+		else
+			append(run, to, part);
+	}
 }
 
 static void send_out(struct port *from, unsigned gateway, const struct iovec *part, struct run *run)
@@ -1051,8 +1105,13 @@ static bool names_link(const struct request *request)
 
 static void draft_link(const struct request *request)
 {
-	struct link link = { request->drop_ppm, request->delay_us, request->jitter_us };
+	struct link link = { request->drop_ppm, request->delay_us, request->jitter_us, 0, 0 };
 
+	if (request->kind == DISORDER) {
+		link = draft.link[request->node][request->peer];
+		link.reorder_ppm = request->reorder_ppm;
+		link.duplicate_ppm = request->duplicate_ppm;
+	}
 	if (request->node) {
 		draft.link[request->node][request->peer] = link;
 		return;
@@ -1105,7 +1164,13 @@ static int obey(const struct request *request, struct iovec *frame, int *fd)
 			return EINVAL;
 		draft.group[request->node] = request->peer;
 		return 0;
+	case COUNT:
+		return 0;
+	case SEPARATE:
+		is_separate = true;
+		return 0;
 	case LINK:
+	case DISORDER:
 		if (!names_link(request))
 			return EINVAL;
 		draft_link(request);
@@ -1145,6 +1210,18 @@ static int obey(const struct request *request, struct iovec *frame, int *fd)
 	return EINVAL;
 }
 
+static uint64_t count_traffic(void)
+{
+	static const struct link whole;
+	uint64_t count = 0;
+
+	for (unsigned from = 0; from < NODES; from++)
+		for (unsigned to = 0; to < NODES; to++)
+			if (draft.group[from] != draft.group[to] || memcmp(&draft.link[from][to], &whole, sizeof whole))
+				count += traffic[from][to];
+	return count;
+}
+
 static void prepare_answer(const struct request *request, int error)
 {
 	answer = (struct report){
@@ -1155,6 +1232,8 @@ static void prepare_answer(const struct request *request, int error)
 	};
 	if (request->kind == STATS && !error)
 		answer.counters = ports[request->port][request->node].counters;
+	if (request->kind == COUNT)
+		answer.counters.faulted = count_traffic();
 	answer_waits = true;
 }
 

@@ -20,6 +20,8 @@ from ssi.testing import Cluster
 
 def fail(cluster):
     cluster.node(1).spawn("sh", "-c", "expr 6 '*' 7007; exec sleep 999").wait_for_output("4")
+    cluster.wait_for_services()
+    cluster.node(1).run("logger", "-tmine", 7 * 11)
     with cluster.node(1).skewed(5):
         assert len(cluster.nodes) == 2
 
@@ -30,6 +32,32 @@ def test_by_fixture(ssi_cluster):
 def test_by_block():
     with Cluster(nodes=1) as cluster:
         fail(cluster)
+"""
+PANICKING = """
+import pytest
+
+@pytest.mark.ssi(1, separate=True)
+def test_panics(ssi_cluster):
+    ssi_cluster.node(1).run("sh", "-c", "echo c >/proc/sysrq-trigger")
+"""
+CLEAN = """
+import socket, pytest
+
+@pytest.mark.ssi(1, separate=True)
+@pytest.mark.parametrize("word", [*"abcd", pytest.param("e", marks=pytest.mark.skip)])
+def test_clean(ssi_cluster, word):
+    [node] = ssi_cluster.nodes
+    node.run("mkdir", "/etc/used")
+    node.spawn("nc", "-l", 7000).write(word)
+    node.wait_for_port(7000)
+    with socket.create_connection(("127.0.0.1", node.forward(7000))) as client:
+        assert client.recv(1) == word.encode()
+
+@pytest.mark.ssi(1, separate=False)
+def test_no_warning(ssi_cluster):
+    assert not ssi_cluster.is_separate
+    with ssi_cluster.node(1).skewed(5):
+        ssi_cluster.node(1).crash()
 """
 WAITING = """
 import pytest
@@ -133,8 +161,21 @@ def test_the_library_leaves_the_tests_process_as_it_was(stranger):
 
 def test_failures_under_xdist_report_faults_jobs_and_logs(stranger):
     said = run_pytest(stranger, FAILING, "-n2")
-    for part in r"\dZ skew 1 \+5", r"\dZ end of skew", r"\(runs\)\s+42042", r"\nnode1\n.*Z node1 ":
+    for part in r"\dZ skew 1 \+5", r"\dZ end of skew", r"\(runs\)\s+42042", r"user.notice mine: 77":
         assert len(re.findall(part, said)) == 2, said
+    assert "FaultWarning: the nodes are a single system image" in said
+    assert "corosync" not in said
+
+
+def test_a_lost_node_brings_ssis_own_logs(stranger):
+    said = run_pytest(stranger, PANICKING)
+    assert re.search(r"ssi's own logs -+\nnode1\n.*Z node1 ", said), said
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_each_test_has_clean_machines_and_its_own_ports(stranger, workers):
+    said = run_pytest(stranger, CLEAN, f"-n{workers}", "-Werror")
+    assert "= 5 passed, 1 skipped" in said, said
 
 
 def test_a_kept_cluster_outlives_pytest_with_its_jobs(stranger):
@@ -185,7 +226,22 @@ def test_a_projects_root_is_prepared_once_and_then_kept(stranger):
 
 
 @pytest.mark.timeout(1200)
-def test_the_example_with_etcd(stranger):
-    shutil.copytree(TOP / "examples/etcd", stranger.person.home / "etcd")
-    said = start_pytest(stranger, "etcd", "-pno:cacheprovider").communicate()[0]
-    assert "= 2 passed" in said, said
+@pytest.mark.parametrize(("name", "count"), [("redis", 1), ("postgresql", 2), ("etcd", 3)])
+def test_an_example(stranger, name, count):
+    shutil.copytree(TOP / "examples" / name, stranger.person.home / name)
+    said = start_pytest(stranger, name, "-pno:cacheprovider", "-Werror").communicate()[0]
+    assert f"= {count} passed" in said, said
+
+
+def test_pytest_shows_what_it_prepares_and_installs_once(stranger):
+    (project := stranger.person.home / "layers").mkdir()
+    (project / "ssi.toml").write_text('nodes = 1\npackages = ["hello"]\nsetup = "setup"\n')
+    for name in "first", "second":
+        (project / "setup").write_text(f"mkdir /once; hello >/{name}\n")
+        test = f"def test_it(ssi_cluster): ssi_cluster.node(1).run('grep', 'Hello', '/{name}')"
+        (project / "test_layers.py").write_text(test)
+        running = stranger.person.start(["pytest", "layers"], stderr=subprocess.PIPE, text=True)
+        said = running.communicate()[1]
+        assert running.returncode == 0
+        assert "running the set-up script" in said
+        assert ("installing hello" in said) == (name == "first")

@@ -10,8 +10,9 @@ import time
 
 import pytest
 
-from ssi.testing import NodeLost, SsiError, wait_until
+from ssi.testing import FaultWarning, NodeLost, SsiError, wait_until
 from support.clusters import answers, kill_daemon, started
+from support.servers import exchange
 from support.terminal import Terminal
 
 INSERT = """
@@ -163,10 +164,40 @@ def test_a_skew_neither_spreads_nor_is_corrected(unharmed):
     assert all(is_ahead(node, 0) for node in unharmed.nodes)
 
 
+def test_a_drift_neither_spreads_nor_is_corrected(unharmed):
+    leader = unharmed.node(unharmed.status()[1]["init_node"])
+    other, third = (node for node in unharmed.nodes if node != leader)
+    with leader.drifting(10), other.drifting(-10):
+        began = time.monotonic()
+        third.run("sleep", 25)
+        gain_s = (time.monotonic() - began) / 10
+        assert all(map(is_ahead, (leader, other, third), (gain_s, -gain_s, 0)))
+    assert all(is_ahead(node, 0) for node in unharmed.nodes)
+
+
+def test_a_forwarded_port_leads_to_no_other_node(cluster):
+    a, b, _ = cluster.nodes
+    for address in a.address, "127.0.0.1":
+        server = a.spawn("nc", "-lN", address, 7001)
+        server.write("hello", close=True)
+        a.wait_for_port(7001)
+        with pytest.raises(ConnectionResetError):
+            exchange(b.forward(7001), b"")
+        assert exchange(a.forward(7001), b"") == b"hello"
+        server.wait()
+
+
+def test_a_partition_that_host_names_go_round_says_so(unharmed):
+    a, b, _ = unharmed.nodes
+    with pytest.warns(FaultWarning, match="hit no packet.*node.address"), unharmed.partition([a]):
+        a.run("ping", "-c1", b.name)
+
+
 @pytest.mark.short
 def test_a_block_ends_only_its_own_fault(cluster):
     a, b, _ = cluster.nodes
     with cluster.cut(a, b):
+        assert not ping(a, b)
         cluster.ssi("fault", "skew", "3", "1h")
     said = cluster.ssi("fault")
     cluster.ssi("fault", "heal")
@@ -201,6 +232,7 @@ def test_a_disk_is_slow_fails_and_loses_unsynced_writes(cluster):
         with pytest.raises(SsiError, match="node2 is not up"), b.paused():
             pass
         b.boot()
+        assert "node2: disk fails" in cluster.ssi("fault")
     assert b.run("cat", "/data/log").stdout == "synced\n"
     assert "log" not in a.run("ls", "/data").stdout.split()
 

@@ -55,7 +55,7 @@ def test_the_generated_pages_are_fresh(tmp_path: Path) -> None:
 def test_each_key_of_ssi_toml_has_a_row() -> None:
     rows = read_rows("ssi-toml.md")[1:]
     is_list = {key.strip("`"): example.startswith("`[") for key, example in rows}
-    assert is_list == {key: key in project.LISTS for key in project.SINGLE + project.LISTS}
+    assert is_list == {key: key in project.LISTS for key in project.KEYS}
 
 
 def test_each_command_with_json_has_a_row() -> None:

@@ -125,6 +125,7 @@ class Cluster(testing.Cluster):
     def __init__(self, ssi: Ssi, number: int, count: int, options=()) -> None:
         """With a `number`, the person has started the cluster, perhaps by an older version."""
         super().__init__(count, data=0, options=options)
+        self.is_separate = "--separate" in options
         self.ssi = ssi
         self.number = number
         self.uses_exec = bool(number)
@@ -265,7 +266,7 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
 FIND_DAEMON = """\
 for process in /proc/[0-9]*; do
     words=$(tr '\\0' ' ' <$process/cmdline 2>/dev/null)
-    case $words in "/usr/bin/python3 "*ssi.node.main*) daemon=${process#/proc/} ;; esac
+    case $words in "/usr/bin/python3 "*ssi.node.main* | "ssid ") daemon=${process#/proc/} ;; esac
 done
 """
 

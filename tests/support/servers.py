@@ -7,6 +7,7 @@ import contextlib
 import email.utils
 import functools
 import http.server
+import socket
 import subprocess
 import tempfile
 import threading
@@ -72,3 +73,17 @@ def write_lists(archive, suite, more=""):
         f"Suite: {suite}\nDate: {email.utils.formatdate(1e9, usegmt=True)}\n{more}SHA256:\n"
         f" {sum_file(packages)} {packages.stat().st_size} main/binary-amd64/Packages\n"
     )
+
+
+def exchange(port, data):
+    """Send all data to a port of localhost, and an end of file; return all that comes back."""
+
+    def send():
+        with contextlib.suppress(OSError):
+            client.sendall(data)
+            client.shutdown(socket.SHUT_WR)
+
+    with socket.create_connection(("127.0.0.1", port), timeout=60) as client:
+        if data:
+            threading.Thread(target=send).start()
+        return b"".join(iter(lambda: client.recv(1 << 16), b""))

@@ -2,7 +2,7 @@
 """`ssi cp`: copy files between this host and a node, with modes and times.
 
 NODE:PATH is a file of the node, any other word a file of this host (write ./a:b for a name with a
-colon). Paths of a node begin at /root. All nodes have one root: the choice of node matters only
+colon). Paths of a node begin at /root. In a single system image the node matters only
 for node-local directories such as /run. A file appears under its name once complete. Copies belong
 to the copying user: to root in the nodes. Files can also be copied out of a stopped cluster.
 
@@ -54,7 +54,7 @@ def run(args: argparse.Namespace) -> int:
         raise UsageError("the sources are in different places", hint="copy from one at a time")
     (node,) = places
     if (node is None) == (to is None):
-        hint = "cp" if node is None else f"ssi exec {node} -- cp …: all nodes have one root"
+        hint = "cp" if node is None else f"ssi exec {node} -- cp …"
         raise UsageError("one side must be this host, the other one a node", hint=hint)
     if to is not None:
         return copy_in(choose_running(args.cluster), to, paths, target, recursive=args.recursive)

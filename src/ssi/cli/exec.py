@@ -67,6 +67,9 @@ def run(args: argparse.Namespace) -> int:
     if len(nodes) > 1:
         if args.terminal or args.ramdisk:
             raise UsageError("only one node can do that at a time", hint="name one node")
+        if (spec := place.read_spec()) and spec.separate:
+            manner = Manner(input=False, timeout_s=args.timeout)
+            return max(run_command(place, node, argv, manner) for node in sorted(nodes))
         argv = ["onall", "-n", fold_nodes(nodes), "--", *argv]
     manner = Manner(
         ramdisk=args.ramdisk,

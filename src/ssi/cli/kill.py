@@ -48,5 +48,7 @@ def run(args: argparse.Namespace) -> int:
     """Send the signal; return kill's exit status."""
     number, pids = parse_signal(args.signal), [str(parse_pid(pid)) for pid in args.pids]
     place = choose_running(args.cluster)
-    argv = ["kill", "-s", str(int(number)), *pids]
-    return run_command(place, min(list_ready(place)), argv, Manner(input=False))
+    kill, manner = ["kill", "-s", str(int(number))], Manner(input=False)
+    if (spec := place.read_spec()) and spec.separate:
+        return max(run_command(place, int(pid) // FIRST_PID, [*kill, pid], manner) for pid in pids)
+    return run_command(place, min(list_ready(place)), [*kill, *pids], manner)

@@ -13,6 +13,7 @@ import contextlib
 import json
 import os
 import re
+import time
 from collections.abc import Collection
 
 from ssi.cli.output import add_json, print_json, print_line, talk
@@ -85,11 +86,27 @@ def _shut_down(
         return status, json.loads(output.read() or "{}").get("ended", [])
 
 
+def _power_off(place: ClusterPlace, nodes: Collection[int], timeout_s: float) -> list[int]:
+    """Stop separate machines; return those that had to be killed."""
+    until_s = time.monotonic() + timeout_s
+    for node in nodes:
+        with contextlib.suppress(NodeLost, TimedOut):
+            run_command(place, node, ["poweroff"], Manner(input=False, timeout_s=timeout_s))
+    while (late := sorted(list_nodes(place).intersection(nodes))) and time.monotonic() < until_s:
+        time.sleep(0.1)
+    for node in late:
+        with contextlib.suppress(NodeLost):
+            ask(place, Remove([node]))
+    return late
+
+
 def _stop_nodes(
     place: ClusterPlace, nodes: Collection[int], timeout_s: float | None
 ) -> tuple[list[int], list[object]]:
     """Stop some nodes; return the nodes that had to be killed, and the ended processes."""
-    staying = (row for row in ask(place, GetStatus()).nodes if row.node not in nodes)
+    if (cluster := ask(place, GetStatus())).separate:
+        return _power_off(place, nodes, timeout_s or 120), []
+    staying = (row for row in cluster.nodes if row.node not in nodes)
     if all(row.host != MAIN for row in staying):
         raise SsiError(
             "no node on this host would be left to serve the root",

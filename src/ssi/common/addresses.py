@@ -104,11 +104,11 @@ def node_name(node: int) -> str:
     return f"node{node}"
 
 
-def wire_argument(node: int, fd: int) -> str:
+def wire_argument(node: int, fd: int, mtu: int = MTU) -> str:
     """Return the parameter for a UML kernel's command line that makes `fd` its interface vec0.
 
     depth: 64 is the most the driver takes without complaint.  gro=0: GRO only enlarges receive
     buffers to 64 KiB, for frames that cannot arrive here.  Not vec=0: without its queue the driver
     drops frames that the socket does not accept at once.
     """
-    return f"vec0:transport=fd,fd={fd},depth=64,gro=0,mtu={MTU},mac={node_mac(node)}"
+    return f"vec0:transport=fd,fd={fd},depth=64,gro=0,mtu={mtu},mac={node_mac(node)}"

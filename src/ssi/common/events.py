@@ -18,6 +18,7 @@ class EventKind(enum.StrEnum):
     TAKEOVER = "takeover"
     MOVE = "move"
     CORDON = "cordon"
+    FAULT = "fault"
 
 
 class Event(Record):
@@ -35,4 +36,5 @@ class Event(Record):
 
     def __str__(self) -> str:
         clock = time.strftime("%H:%M:%S", time.localtime(self.time))
-        return f"{clock}  view {self.view}  {self.kind:8}  {self.text}"
+        source = f"view {self.view}" if self.view else "host  "
+        return f"{clock}  {source}  {self.kind:8}  {self.text}"

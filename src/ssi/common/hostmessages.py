@@ -218,6 +218,10 @@ class ResetStreams(Tagged, kind="streams-again"):
     """The node is to hang up all commands, and to restart the stream line."""
 
 
+DriftPpm = Annotated[int, range(-100_000, 100_001)]
+"""How much faster a clock runs; Linux allows a tenth."""
+
+
 class NodeFaults(Record):
     """The faults that a tester has given one node; without arguments: none."""
 
@@ -225,6 +229,9 @@ class NodeFaults(Record):
     skew_s: float = 0.0
     disk_fails: bool = False
     disk_delay_ms: Annotated[int, range(60_001)] = 0
+    drift_ppm: DriftPpm = 0
+    tear_seed: int | None = None
+    """Chooses the unflushed writes that outlast a crash; None: no such write does."""
 
 
 class Inject(Tagged, kind="inject"):
@@ -232,6 +239,21 @@ class Inject(Tagged, kind="inject"):
 
     serial: int
     faults: NodeFaults
+
+
+class CorruptFile(Tagged, kind="corrupt"):
+    """The node is to invert some bytes of a file, and to reply."""
+
+    serial: int
+    path: str
+    offset: int
+    count: int
+
+
+class CountRequests(Tagged, kind="count-requests"):
+    """The node is to reply with the number of requests to its data disk so far."""
+
+    serial: int
 
 
 class ListTasks(Tagged, kind="tasks"):

@@ -21,6 +21,8 @@ from ssi.host.volume import parse_volume
 NAME = "ssi.toml"
 SINGLE = "nodes", "memory", "swap", "cpus", "data", "setup", "root", "size"
 LISTS = "packages", "inputs", "volumes", "ports"
+FLAGS = ("separate",)
+KEYS = *SINGLE, *LISTS, *FLAGS
 MAX_TEXT_MIB = 32
 SMALL_INPUT = 1 << 20
 
@@ -43,8 +45,12 @@ class Project(Value):
 
 def _check_shapes(table: dict[str, Any]) -> None:
     for key, value in table.items():
-        if key not in (*SINGLE, *LISTS):
-            raise UsageError(f"unknown key {key!r}", hint=f"known are {', '.join(SINGLE + LISTS)}")
+        if key not in KEYS:
+            raise UsageError(f"unknown key {key!r}", hint=f"known are {', '.join(KEYS)}")
+        if key in FLAGS:
+            if not isinstance(value, bool):
+                raise UsageError(f"{key} must be true or false")
+            continue
         items = value if isinstance(value, list) else [value]
         is_plain = all(type(item) in {str, int} and "\0" not in str(item) for item in items)
         if not is_plain or (key in LISTS) != isinstance(value, list):
@@ -91,7 +97,8 @@ def _parse(file: Path) -> Project:
     shaping = sorted(packages), setup, [_describe_input(base / name) for name in inputs]
     # The script may read the volumes.
     digest = hashlib.sha256(ascii((shaping, setup and [*map(str, mounted)])).encode()).hexdigest()
-    options = {**single, "publish": ports, "volume": [*map(str, mounted)]}
+    flags = {key: table[key] for key in FLAGS if key in table}
+    options = {**single, **flags, "publish": ports, "volume": [*map(str, mounted)]}
     return Project(
         file, options, tuple(packages), setup, digest if packages or setup else "", root, size_mib
     )

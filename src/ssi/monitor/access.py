@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from ssi.common.errors import SsiError
+from ssi.common.events import Event
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Record
 
@@ -38,6 +39,8 @@ class HostFacts(Record):
     networks: Mapping[str, dict[str, Any]] = dataclasses.field(default_factory=dict)
     """The faults of each network, as `ssi net --json` has them."""
     paused: str = ""
+    events: Sequence[Event] = ()
+    separate: bool = False
 
 
 class Access(abc.ABC):
@@ -59,6 +62,10 @@ class Access(abc.ABC):
     @abc.abstractmethod
     async def control(self, verb: str, *arguments: str) -> None:
         """Do the work of `ssi add`, `ssi rm`, `ssi net` or `ssi fault`."""
+
+    async def list_machines(self) -> Mapping[int, Access] | None:
+        """Return an access to each separate machine that is up; None for a single system image."""
+        return None
 
     async def ask(self, *argv: str) -> str:
         """Run a command in a node; return its output."""

@@ -14,6 +14,8 @@ from ssi.monitor.access import Access
 
 TIMEOUT_S = 120.0
 SLOW = "50ms"
+PID_BITS = 15
+"""The further bits of a PID name the node that has given it."""
 
 
 class ActionKind(enum.StrEnum):
@@ -63,6 +65,7 @@ async def _act_on_process(access: Access, action: Action) -> str:
     if not action.pid:
         raise UsageError("no process is selected")
     pid = str(action.pid)
+    access = (await access.list_machines() or {}).get(action.pid >> PID_BITS, access)
     match action.verb:
         case ActionKind.SIGNAL:
             number = parse_signal(action.word)
@@ -105,8 +108,10 @@ async def _change_cordon(access: Access, action: Action) -> str:
 
 
 async def _act_on_nodes(access: Access, action: Action) -> str:
+    machines = await access.list_machines()
+    network = "net" if machines is None else "fault"
     if action.verb is ActionKind.HEAL:
-        await access.control("net", "heal")
+        await access.control(network, "heal")
         await access.control("fault", "heal")
         return "The network has no faults."
     node = parse_node(action.word)
@@ -118,9 +123,12 @@ async def _act_on_nodes(access: Access, action: Action) -> str:
             await access.control("rm", str(node))
             return f"node{node} has crashed."
         case ActionKind.CUT:
-            await access.control("net", "partition", str(node))
+            await access.control(network, "partition", str(node))
+            if machines is not None:
+                return f"node{node} is cut off."
             return f"node{node} is cut off, and one side will be fenced. Heal before the next boot."
         case _:
-            for other in sorted(parse_nodes((await access.ask("cluster")).strip()) - {node}):
-                await access.control("net", "delay", str(node), str(other), SLOW)
+            nodes = machines or parse_nodes((await access.ask("cluster")).strip())
+            for other in sorted({*nodes} - {node}):
+                await access.control(network, "delay", str(node), str(other), SLOW)
             return f"Frames to and from node{node} take {SLOW} longer."

@@ -98,7 +98,8 @@ def summarize(picture: Picture) -> str:
     is_known = any(one.usage and one.usage.root_total_kib for one in picture.sample.nodes)
     nodes = "node" if up == 1 else "nodes"
     processes = "process" if count == 1 else "processes"
-    summary = f"view {picture.sample.view}, {up} {nodes} up, {count} {processes}"
+    kind = "separate" if picture.host and picture.host.separate else f"view {picture.sample.view}"
+    summary = f"{kind}, {up} {nodes} up, {count} {processes}"
     return f"{summary}, root {render_bytes(free)} free" if is_known else summary
 
 

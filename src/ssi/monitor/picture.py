@@ -7,6 +7,7 @@ import asyncio
 import collections
 import contextlib
 import enum
+import heapq
 import itertools
 import time
 from collections.abc import Callable, Sequence
@@ -15,18 +16,13 @@ from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.common.events import Event
-from ssi.common.samples import EVERY_S, Sample
+from ssi.common.samples import Sample
 from ssi.common.textfile import parse_users
 from ssi.common.wire import Message
 from ssi.monitor.access import Access, ClusterEnded, HostFacts
+from ssi.monitor.feeds import AGAIN_S, follow_machines, read_feed
 from ssi.monitor.history import History
 
-FEED = ("/usr/lib/ssi/command", "api-feed")
-
-SILENT_S = 4 * EVERY_S
-"""After so long without a line the picture turns to another node."""
-
-AGAIN_S = 1.0
 REMEMBERED = 200
 
 
@@ -53,13 +49,21 @@ class Picture:
         self.users = {0: "root"}
         self.changes = Changes()
         self.on_event: Callable[[Event], None] = lambda _: None
-        self._argv = [*FEED, "samples" if samples else "events"]
+        self.on_fault: Callable[[Event], None] = lambda _: None
+        """Gets the host's events beside a single system image; they have their own numbers."""
+        self._kind = "samples" if samples else "events"
         self._life = ""
 
     @property
     def last_event(self) -> int:
         """The number of the last event, 0 before the first."""
         return self.events[-1].number if self.events else 0
+
+    @property
+    def timeline(self) -> list[Event]:
+        """The events of the cluster and of the host, by their times."""
+        beside = self.host.events if self.host and not self.host.separate else ()
+        return [*heapq.merge(self.events, beside, key=lambda event: event.time)]
 
     @property
     def members(self) -> list[int]:
@@ -84,7 +88,8 @@ class Picture:
     async def _follow_feed(self) -> None:
         for turn in itertools.count():
             try:
-                await self._read_feed(turn)
+                await follow_machines(self.access, self._take_sample)
+                await read_feed(self.access, self._kind, self._take, turn)
             except ClusterEnded as error:
                 self.sample = Sample()
                 self._set_contact(Freshness.ENDED, str(error))
@@ -93,19 +98,6 @@ class Picture:
             except TimeoutError:
                 self._set_contact(Freshness.WAITING, "the cluster does not answer")
             await asyncio.sleep(AGAIN_S)
-
-    async def _read_feed(self, turn: int) -> None:
-        rest = b""
-
-        def on_output(data: bytes) -> None:
-            nonlocal rest
-            *lines, rest = (rest + data).split(b"\n")
-            for line in lines:
-                self._take(wire.decode(line))
-            silence.reschedule(asyncio.get_running_loop().time() + SILENT_S)
-
-        async with asyncio.timeout(SILENT_S) as silence:
-            await self.access.run(self._argv, on_output, turn=turn)
 
     def _take(self, line: Message) -> None:
         if (life := wire.get_text(line, "life")) != self._life:
@@ -116,8 +108,12 @@ class Picture:
                 self.events.append(event)
                 self.on_event(event)
         if "sample" in line:
-            self.sample = wire.get(line, "sample", Sample)
-            self.history.add(time.time(), self.sample)
+            self._take_sample(wire.get(line, "sample", Sample))
+        self._set_contact(Freshness.LIVE, "")
+
+    def _take_sample(self, sample: Sample) -> None:
+        self.sample = sample
+        self.history.add(time.time(), sample)
         self._set_contact(Freshness.LIVE, "")
 
     def _set_contact(self, contact: Freshness, trouble: str) -> None:
@@ -135,7 +131,13 @@ class Picture:
                 return
 
     def _set_host(self, facts: HostFacts | None) -> None:
-        self.host = facts
+        known, self.host = self.host.events if self.host else (), facts
+        if facts:
+            if facts.separate:
+                self.events = collections.deque(facts.events, REMEMBERED)
+            for event in facts.events:
+                if event not in known:
+                    (self.on_event if facts.separate else self.on_fault)(event)
         self.changes.notify()
 
     async def _follow_users(self) -> None:

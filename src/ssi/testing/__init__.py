@@ -3,8 +3,20 @@
 
 from ssi.common.errors import NodeLost, SsiError
 from ssi.host.cluster.client.job import CommandFailed, Job
+from ssi.testing.blocks import FaultWarning
 from ssi.testing.cluster import Cluster
 from ssi.testing.node import Node
+from ssi.testing.schedule import Schedule
 from ssi.testing.waiting import wait_until
 
-__all__ = ["Cluster", "CommandFailed", "Job", "Node", "NodeLost", "SsiError", "wait_until"]
+__all__ = [
+    "Cluster",
+    "CommandFailed",
+    "FaultWarning",
+    "Job",
+    "Node",
+    "NodeLost",
+    "Schedule",
+    "SsiError",
+    "wait_until",
+]

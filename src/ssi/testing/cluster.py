@@ -7,31 +7,42 @@ import contextlib
 import dataclasses
 import io
 import os
+import secrets
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
-from ssi.common.errors import NodeLost, TimedOut, UsageError
+from ssi.common.errors import NodeLost, SsiError, TimedOut, UsageError
 from ssi.common.logline import now_us, render_time
 from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.client.asking import Conversation, reach_running
 from ssi.host.cluster.client.job import Job, render_tail
-from ssi.host.cluster.faults import parse_fault
+from ssi.host.cluster.faults import SINGLE_IMAGE, parse_fault
 from ssi.host.cluster.requests import A, Answered, Disown, Fault, GetStatus, Remove
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.host.paths import TOP, name_directories, using_directories
+from ssi.testing import reports
+from ssi.testing.arguments import check_list, check_number, check_whole, refuse
+from ssi.testing.blocks import FaultBlock, warn
 from ssi.testing.errors import check_status, failing_as
 from ssi.testing.node import Node
+from ssi.testing.schedule import KINDS, OF_NETWORK, Schedule, plan_steps
 
 DATA = "1G"
+WRITEBACK_S = 0.2
+"""In this time a node passes its dirty pages on to a disk that tears."""
 
 
 def _number(node: Node | int) -> int:
+    if not isinstance(node, Node | int):
+        refuse("each node", "a Node or its number", node)
     return node if isinstance(node, int) else node.number
 
 
@@ -43,6 +54,14 @@ def _name_pair(nodes: Sequence[Node]) -> list[str]:
     return [str(_number(node)) for node in nodes] or ["all"]
 
 
+def _spell_percent(percent: float) -> str:
+    return f"{round(check_number('percent', percent), 4):g}%"
+
+
+def _print_step(text: str) -> None:
+    sys.stderr.write(f"ssi: {text}\n")
+
+
 class Cluster:
     """A new cluster. It ends with the block, or else with this process, and leaves nothing."""
 
@@ -50,11 +69,14 @@ class Cluster:
     """The clusters of this process."""
     on_failure: ClassVar[list[Callable[[Cluster], None]]] = []
     """Each is called before a cluster ends whose block has raised an error."""
+    on_slow_step: ClassVar[Callable[[str], None]] = _print_step
+    """Shows what a first start builds and installs."""
 
     def __init__(  # noqa: PLR0913
         self,
         nodes: int | None = None,
         *,
+        separate: bool | None = None,
         memory: int | str | None = None,
         data: int | str | None = None,
         volumes: Sequence[str] = (),
@@ -65,31 +87,44 @@ class Cluster:
     ) -> None:
         """The arguments are options of `ssi start`, and win over `file`, by default ./ssi.toml.
 
-        Sizes are in MiB or have a unit. `data` is 1G by default; `options` has further words.
+        Sizes are in MiB or have a unit. `data` is 1G by default, and 4G for separate machines.
+        `options` has further words.
         """
         # Each pytest loads this file.
         from ssi.host.cluster.client.options import StartOptions  # noqa: PLC0415
         from ssi.host.project import NAME, read_project  # noqa: PLC0415
 
+        if not isinstance(separate, bool | None):
+            refuse("separate", "True or False", separate)
+        self._words = [*map(os.fspath, check_list("options", options))]
         project = Path(file or NAME)
-        if data is None and not (project.exists() and "data" in read_project(project).options):
-            data = DATA
+        if data is None:
+            given = read_project(project).options if project.exists() else {}
+            is_separate = given.get("separate") if separate is None else separate
+            data = None if "data" in given or is_separate else DATA
         self._options = StartOptions(
             nodes=_spell_amount(nodes),
             memory=_spell_amount(memory),
             data=_spell_amount(data),
             file=None if file is None else Path(file),
-            volume=[*map(str, volumes)],
-            publish=[*map(str, ports)],
+            volume=[*map(str, check_list("volumes", volumes))],
+            publish=[*map(str, check_list("ports", ports))],
             new=True,
+            separate=separate,
         )
-        self._words = [*map(os.fspath, options)]
         self._waits = wait
         self.number = 0
         """The cluster's number, for `ssi … -c NUMBER`."""
         self.nodes: list[Node] = []
         """The nodes of the start and those booted later, also while they are down."""
         self.jobs: list[Job] = []
+        self.is_separate = bool(separate)
+        """Whether the nodes are separate machines."""
+        self._has_warned = True
+        """Whether the test knows what a single system image does to faults."""
+        self._has_boot_failed = False
+        self._forwarded: dict[tuple[int, int], int] = {}
+        self._closing = contextlib.ExitStack()
         self._events: list[str] = []
         self._is_kept = False
         self._directories = name_directories()
@@ -125,6 +160,7 @@ class Cluster:
                 for callback in self.on_failure:
                     callback(self)
         finally:
+            self._closing.close()
             if not self._is_kept:
                 self._discard()
             self.running.remove(self)
@@ -138,7 +174,10 @@ class Cluster:
 
         with self._calling("start") as remarks:
             options = dataclasses.replace(self._options, owner=os.getpid()).with_words(self._words)
-            started = starting.start_cluster(options, audience.Audience(remarks))
+            told = audience.Audience(remarks, on_slow_step=Cluster.on_slow_step)
+            started = starting.start_cluster(options, told)
+            if spec := started.place.read_spec():
+                self.is_separate, self._has_warned = bool(spec.separate), spec.separate is not None
         check_status("start", 0 if started.is_whole else 1, remarks.getvalue())
         windows.open_windows(started.place.id, started.nodes, options.console, remarks)
         return started.place.id, started.nodes
@@ -154,9 +193,12 @@ class Cluster:
 
     def keep(self) -> None:
         """Let the cluster and its jobs run on after the block and after this process."""
+        from ssi.host.cluster.disks.kept import own_roots  # noqa: PLC0415 - as above
+
         self._is_kept = True
-        with contextlib.suppress(NodeLost):
+        with contextlib.suppress(NodeLost), using_directories(self._directories):
             self._ask(Disown())
+            own_roots(self._place)
 
     @property
     def directory(self) -> Path:
@@ -176,7 +218,10 @@ class Cluster:
         return self.directory / "run/control"
 
     def command(self, *words: str) -> str:
-        """Run ``ssi WORDS`` on the host, and return its output; raises SsiError."""
+        """Run ``ssi WORDS`` on the host, and return its output; raises SsiError.
+
+        Other clusters may run, so name this one with `-c`.
+        """
         __tracebackhide__ = True
         script = TOP / "bin/ssi"
         program = [str(script)] if script.exists() else [sys.executable, "-P", "-m", "ssi"]
@@ -210,6 +255,15 @@ class Cluster:
         with Conversation(reach_running(self.control), io.StringIO()) as conversation:
             return conversation.ask(request)
 
+    def _forward(self, node: int, port: int) -> int:
+        from ssi.host.cluster.client.forwarding import ForwardedPort  # noqa: PLC0415 - as above
+
+        if (node, port) not in self._forwarded:
+            forwarded = ForwardedPort(self.control, node, port)
+            self._closing.callback(forwarded.close)
+            self._forwarded[node, port] = forwarded.port
+        return self._forwarded[node, port]
+
     # -- nodes -----------------------------------------------------------------------------------
 
     def node(self, number: int) -> Node:
@@ -224,6 +278,7 @@ class Cluster:
         """Cut the power of these nodes at once. The cluster may be left without any node."""
         self._ask(Remove(numbers := [*map(_number, nodes)], stays=True))
         self._note("crash", *numbers)
+        self._warn("crash", [] if numbers else ["no node is named"])
 
     def boot(self, *nodes: Node | int) -> None:
         """Boot these nodes at once; return when they are up."""
@@ -231,7 +286,9 @@ class Cluster:
         with self._calling("add") as remarks:
             if not (wanted := sorted({parse_node(str(number)) for number in numbers})):
                 raise UsageError("no node is named", hint="say for example `4 5` or `4-6`")
+            self._has_boot_failed = True
             booted = add_nodes(require_running(self._place), wanted, remarks=remarks)
+            self._has_boot_failed = bool(booted.failed)
         check_status("add", 1 if booted.failed else 0, remarks.getvalue())
         self.nodes += [node for node in map(self.node, numbers) if node not in self.nodes]
         self._note("boot", *numbers)
@@ -239,14 +296,22 @@ class Cluster:
     def wait_for_services(self) -> None:
         """Wait until the enabled services have started; raises CommandFailed if one has failed."""
         script = "systemctl is-system-running --wait || ! systemctl --failed"
-        self.node(min(self.status())).run("sh", "-c", script)
+        for number in self._list_systems():
+            self.node(number).run("sh", "-c", script)
+
+    def _list_systems(self) -> list[int]:
+        """Return one node of each root."""
+        return sorted(self.status()) if self.is_separate else [min(self.status())]
 
     def install(self, *packages: str, node: Node | None = None) -> None:
-        """Install Debian's packages for all nodes. The packages of ssi.toml are cached instead."""
+        """Install Debian's packages for all nodes that run, or for one separate machine.
+
+        The packages of ssi.toml are cached instead.
+        """
         from ssi.host.cluster.client import installing  # noqa: PLC0415 - as above
 
-        number = node.number if node else min(self.status())
-        installing.install_packages(self.control, number, packages)
+        for number in [node.number] if node else self._list_systems():
+            installing.install_packages(self.control, number, packages)
 
     def snapshot(self, name: str) -> None:
         """Save the root and the data disks."""
@@ -274,7 +339,8 @@ class Cluster:
 
     def partition(self, *groups: Iterable[Node]) -> AbstractContextManager[None]:
         """Split the test network during the block; the nodes in no group are one more group."""
-        sides = (",".join(str(_number(node)) for node in group) for group in groups)
+        lists = (check_list("each group", group) for group in groups)
+        sides = (",".join(str(_number(node)) for node in group) for group in lists)
         return self.fault("partition", *sides)
 
     def cut(self, sender: Node, receiver: Node) -> AbstractContextManager[None]:
@@ -283,39 +349,108 @@ class Cluster:
 
     def drop(self, *pair: Node, percent: float) -> AbstractContextManager[None]:
         """Lose some of the packets between two nodes, or between all, during the block."""
-        return self.fault("drop", *_name_pair(pair), f"{round(percent, 4):g}%")
+        return self.fault("drop", *_name_pair(pair), _spell_percent(percent))
+
+    def reorder(self, *pair: Node, percent: float) -> AbstractContextManager[None]:
+        """Hold some packets back for up to 0.1 s during the block, so that later ones pass them."""
+        return self.fault("reorder", *_name_pair(pair), _spell_percent(percent))
+
+    def duplicate(self, *pair: Node, percent: float) -> AbstractContextManager[None]:
+        """Deliver some of the packets twice during the block."""
+        return self.fault("duplicate", *_name_pair(pair), _spell_percent(percent))
 
     def delay(self, *pair: Node, seconds: float, jitter: float = 0) -> AbstractContextManager[None]:
         """Delay each packet between two nodes, or between all, during the block."""
+        seconds, jitter = check_number("seconds", seconds), check_number("jitter", jitter)
         delay = f"{round(seconds * 1000, 3):g}ms±{round(jitter * 1000, 3):g}ms"
         return self.fault("delay", *_name_pair(pair), delay)
 
-    @contextlib.contextmanager
-    def fault(self, *words: str) -> Iterator[None]:
+    def fault(self, *words: str) -> AbstractContextManager[None]:
         """Have the fault ``ssi fault WORDS`` during the block. Blocks may nest and overlap."""
-        block = os.urandom(8).hex()
-        self._ask(Fault([parse_fault(words)], block))
-        self._note(*words)
+        words = tuple(map(str, words))
+        return FaultBlock(" ".join(words), partial(self._holding, words, self._warn))
+
+    def random_faults(
+        self, seed: int | None = None, *, kinds: Sequence[str] = (), seconds: float = 3
+    ) -> AbstractContextManager[Schedule]:
+        """Have one random fault after the other during the block, each for about `seconds`.
+
+        The seed is SSI_SEED by default, or else a new one. After the block all nodes are up.
+        """
+        if seed is None:
+            seed = int(os.environ.get("SSI_SEED") or secrets.randbelow(10**6))
+        possible = [kind for kind in KINDS if len(self.nodes) > 1 or kind not in OF_NETWORK]
+        kinds = check_list("kinds", kinds) or possible
+        if wrong := {*kinds} - {*possible}:
+            raise ValueError(f"kinds: {min(wrong)!r} is none of {', '.join(possible)}")
+        plan = check_whole("seed", seed), kinds, check_number("seconds", seconds)
+        return FaultBlock("random faults", partial(self._play, *plan))
+
+    def _play(
+        self, seed: int, kinds: Sequence[str], seconds: float
+    ) -> AbstractContextManager[Schedule]:
+        self._warn("random faults", [])
+        self._note(f"random faults with seed {seed} (SSI_SEED={seed} repeats them)")
+        steps = plan_steps(seed, sorted(self.status()), kinds, seconds)
+        return Schedule(seed)._playing(steps, self._holding_step)  # noqa: SLF001
+
+    @contextlib.contextmanager
+    def _holding_step(self, words: Sequence[str]) -> Iterator[None]:
+        """A schedule cannot know when programs send, and so does not warn."""
+        if words[0] != "crash":
+            with self._holding(words, lambda *_: None):
+                yield
+            return
+        with self._holding(["tear", *words[1:]], lambda *_: None):
+            time.sleep(WRITEBACK_S)
+            self.crash(int(words[1]))
+        yield
+        self.boot(int(words[1]))
+
+    @contextlib.contextmanager
+    def _holding(
+        self, words: Sequence[str], complain: Callable[[str, Sequence[str]], None]
+    ) -> Iterator[None]:
+        block, name = os.urandom(8).hex(), " ".join(words)
+        answer = self._ask(Fault([parse_fault(words)], block))
+        self._note(name)
         try:
+            complain(name, answer.warnings)
             yield
         finally:
-            self._ask(Fault([], block))
-            self._note("end of", *words)
+            answer = self._ask(Fault([], block))
+            self._note("end of", name)
+        complain(name, answer.warnings)
+
+    def _warn(self, fault: str, reasons: Sequence[str]) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            warn(SINGLE_IMAGE)
+        for reason in reasons:
+            if reason != SINGLE_IMAGE:
+                warn(f"{fault}: {reason}")
 
     def _note(self, *words: object) -> None:
         now = render_time(now_us())
         self._events.append(" ".join(map(str, (now, *words))))
 
     def report(self) -> dict[str, str]:
-        """Return the faults with their times, the jobs' last output, and the last of each log."""
+        """Return the faults with their times, the jobs' last output, and the programs' logs.
+
+        If ssi has failed, its own logs are there too.
+        """
         jobs = (
             f"{job} ({'runs' if job.returncode is None else f'status {job.returncode}'})"
             + render_tail(job.stdout, job.stderr)
             for job in self.jobs
         )
-        logs = (
-            log.stem + render_tail(log.read_text(errors="replace"))
-            for log in sorted(self.directory.glob("log/*.log"))
-        )
-        parts = {"faults": self._events, "jobs": jobs, "logs": logs}
+        parts: dict[str, Iterable[str]] = {"faults": self._events, "jobs": jobs, "logs": ()}
+        status = None
+        with contextlib.suppress(SsiError):
+            status = self._ask(GetStatus())
+            parts["logs"] = reports.list_programs_logs(
+                self.control, status, map(_number, self.nodes)
+            )
+        if not status or reports.has_ssi_failed(status) or self._has_boot_failed:
+            parts["ssi's own logs"] = reports.list_own_logs(self.directory)
         return {name: "\n".join(lines) or "none" for name, lines in parts.items()}

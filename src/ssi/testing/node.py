@@ -5,13 +5,14 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import posixpath
 import subprocess
 import time
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from ssi.common.addresses import address_for_tests, node_name
+from ssi.common.addresses import address_for_tests, node_address, node_name
 from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.job import (
     COMMAND_S,
@@ -21,7 +22,9 @@ from ssi.host.cluster.client.job import (
     render_tail,
     start_job,
 )
+from ssi.host.cluster.requests import Corrupt
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
+from ssi.testing.arguments import check_number, check_whole, refuse
 from ssi.testing.errors import check_status
 from ssi.testing.waiting import wait_until
 
@@ -32,6 +35,8 @@ Word = str | int | os.PathLike[str]
 
 
 def _spell(word: Word) -> str:
+    if not isinstance(word, str | int | os.PathLike):
+        refuse("each word", "a string, a whole number or a path", word)
     return str(word) if isinstance(word, int) else os.fspath(word)
 
 
@@ -52,21 +57,24 @@ class Node:
 
     @property
     def name(self) -> str:
-        """The host name. It leads to the interconnect, where no fault of a test applies."""
+        """The host name. On a single system image it leads round the faults of the network."""
         return node_name(self.number)
 
     @property
     def address(self) -> str:
-        """The address on the test network, where partitions, losses and delays apply."""
-        return address_for_tests(self.number)
+        """The address at which partitions, losses and delays apply."""
+        return (node_address if self.cluster.is_separate else address_for_tests)(self.number)
 
     @property
     def is_up(self) -> bool:
         """Whether the node's kernel runs."""
         return self.number in self.cluster.status()
 
-    def _start(self, argv: tuple[Word, ...], env: Mapping[str, str] | None, cwd: Word) -> Job:
-        return start_job(self.cluster.control, self.number, [*map(_spell, argv)], env, _spell(cwd))
+    def _start(
+        self, argv: tuple[Word, ...], env: Mapping[str, str] | None, cwd: Word, user: str | int
+    ) -> Job:
+        words = [*map(_spell, argv)]
+        return start_job(self.cluster.control, self.number, words, env, _spell(cwd), _spell(user))
 
     def run(
         self,
@@ -76,28 +84,43 @@ class Node:
         timeout: float | None = COMMAND_S,
         env: Mapping[str, str] | None = None,
         cwd: Word = ".",
-    ) -> subprocess.CompletedProcess[str]:
+        user: str | int = "",
+        text: bool = True,
+    ) -> subprocess.CompletedProcess[Any]:
         """Run a command to its end, without a shell. `env` adds variables.
 
+        A `user` begins in that user's home. With `text=False` the outputs are bytes.
         Raises CommandFailed (a CalledProcessError) if `check` is set, NodeLost, or TimeoutExpired.
         """
         __tracebackhide__ = True
-        job = self._start(argv, env, cwd)
-        return finish_job(job, input, timeout=timeout, check=check)
+        job = self._start(argv, env, cwd, user)
+        done = finish_job(job, input, timeout=timeout, check=check)
+        if text:
+            return done
+        return subprocess.CompletedProcess(done.args, done.returncode, *job.binary_outputs)
 
-    def spawn(self, *argv: Word, env: Mapping[str, str] | None = None, cwd: Word = ".") -> Job:
+    def spawn(
+        self,
+        *argv: Word,
+        env: Mapping[str, str] | None = None,
+        cwd: Word = ".",
+        user: str | int = "",
+    ) -> Job:
         """Start a command that runs beside the test; a failure's report has its last output."""
-        self.cluster.jobs.append(job := self._start(argv, env, cwd))
+        self.cluster.jobs.append(job := self._start(argv, env, cwd, user))
         return job
 
-    def wait_until(self, *argv: Word, timeout: float = WAIT_S) -> subprocess.CompletedProcess[str]:
+    def wait_until(
+        self, *argv: Word, timeout: float = WAIT_S, user: str | int = ""
+    ) -> subprocess.CompletedProcess[str]:
         """Repeat a command until it succeeds; raises TimeoutError with the last output."""
         __tracebackhide__ = True
         until_s, tail = time.monotonic() + timeout, ""
 
         def attempt() -> subprocess.CompletedProcess[str] | None:
             nonlocal tail
-            done = self.run(*argv, check=False, timeout=max(1, until_s - time.monotonic()))
+            left_s = max(1, until_s - time.monotonic())
+            done = self.run(*argv, check=False, timeout=left_s, user=user)
             tail = render_tail(done.stdout, done.stderr)
             return None if done.returncode else done
 
@@ -110,10 +133,19 @@ class Node:
     def wait_for_port(self, port: int, *, timeout: float = WAIT_S) -> None:
         """Wait until a program of this very node listens on a TCP port; raises TimeoutError."""
         __tracebackhide__ = True
+        check_whole("port", port, 1, 65535)
         # A connect to localhost could reach another node's server.
         argv = "grep", "-q", f":{port:04X} 0*:0000 0A ", "/proc/self/net/tcp", "/proc/self/net/tcp6"
         what = f"{self} listens on port {port}"
         wait_until(lambda: not self.run(*argv, check=False).returncode, what, timeout=timeout)
+
+    def forward(self, port: int) -> int:
+        """Return a free TCP port of the host's 127.0.0.1 that leads to `port` of this very node.
+
+        It lasts as long as the cluster, and passes no fault of the network. While the node or its
+        server is down, a connection is reset.
+        """
+        return self.cluster._forward(self.number, check_whole("port", port, 1, 65535))  # noqa: SLF001
 
     def copy_in(self, source: Word, target: Word) -> None:
         """Copy a file or a directory of the host into the node, as `cp -r` would."""
@@ -135,7 +167,7 @@ class Node:
         check_status("cp", status, remarks.getvalue())
 
     def crash(self) -> None:
-        """Cut the power: the node's processes, unsynced writes and faults are gone."""
+        """Cut the power: the node's processes and unsynced writes are gone."""
         self.cluster.crash(self)
 
     def boot(self) -> None:
@@ -148,12 +180,31 @@ class Node:
 
     def skewed(self, seconds: float) -> AbstractContextManager[None]:
         """Set the node's date ahead, or back, during the block."""
+        seconds = check_number("seconds", seconds)
         return self.cluster.fault("skew", str(self.number), f"{seconds:+.3f}s")
 
+    def drifting(self, percent: float) -> AbstractContextManager[None]:
+        """Let the node's clocks run up to 10 % faster, or slower, during the block."""
+        percent = check_number("percent", percent)
+        return self.cluster.fault("drift", str(self.number), f"{round(percent, 4):g}%")
+
+    def tearing_disk(self, seed: int) -> AbstractContextManager[None]:
+        """Let a crash during the block keep, drop or tear each unsynced write, by the seed."""
+        return self.cluster.fault("tear", str(self.number), str(check_whole("seed", seed)))
+
+    def corrupt(self, path: Word, offset: int, count: int = 1) -> None:
+        """Invert `count` bytes of a file, at once. Its size and its time of modification stay."""
+        __tracebackhide__ = True
+        where = check_whole("offset", offset), check_whole("count", count, 1, 1 << 20)
+        name = posixpath.join("/root", _spell(path))
+        self.cluster._ask(Corrupt(self.number, name, *where))  # noqa: SLF001
+        self.cluster._note("corrupt", self.number, name, *where)  # noqa: SLF001
+
     def failing_disk(self) -> AbstractContextManager[None]:
-        """Let each read and write of the disk on /data fail during the block."""
+        """Let each read and write of the node's own disk fail during the block."""
         return self.cluster.fault("disk", str(self.number), "fail")
 
     def slow_disk(self, seconds: float) -> AbstractContextManager[None]:
-        """Delay each read and write of the disk on /data during the block."""
+        """Delay each read and write of the node's own disk during the block."""
+        seconds = check_number("seconds", seconds)
         return self.cluster.fault("disk", str(self.number), "slow", f"{seconds * 1000:.0f}ms")

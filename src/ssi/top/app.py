@@ -48,6 +48,7 @@ class App:
         self._picture = Picture(access)
         self._screen = Screen()
         self._picture.on_event = lambda event: self._screen.recent.append(str(event))
+        self._picture.on_fault = self._picture.on_event
         self._choice = ProcessChoice()
         self._tour = Tour() if tour else None
         self._panel = ""

@@ -91,7 +91,7 @@ class _Viewer:
             "processes": rows[:MAX_ROWS],
             "more": max(0, len(rows) - MAX_ROWS),
             "beyond": list(_list_for_cards(rows)),
-            "events": list(picture.events),
+            "events": picture.timeline,
             "page": self._tour.show(picture) if self._tour else None,
         }
 

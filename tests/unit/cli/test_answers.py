@@ -49,6 +49,7 @@ def test_net(scripted, capsys):
 def test_fault(scripted, capsys):
     nodes = {"2": {"paused": False, "skew_s": -30.0, "disk_fails": False, "disk_delay_ms": 0}}
     scripted.answer("change-faults", network=NETWORK, nodes=nodes)
+    nodes = {"2": {**nodes["2"], "drift_ppm": 0, "tear_seed": None}}
     assert read_json(capsys, "fault") == {"network": NETWORK, "nodes": nodes}
     assert main(["fault", "skew", "2", "-30s"]) == 0
     assert scripted.requests[1]["changes"] == [{"is": "skew", "node": 2, "skew_s": -30.0}]

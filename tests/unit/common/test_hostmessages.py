@@ -25,7 +25,8 @@ LINES = {
     m.Resumed(1.5): '"is":"resumed","paused_s":1.5',
     m.Inject(1, m.NodeFaults()): (
         '"is":"inject","serial":1,'
-        '"faults":{"paused":false,"skew_s":0.0,"disk_fails":false,"disk_delay_ms":0}'
+        '"faults":{"paused":false,"skew_s":0.0,"disk_fails":false,"disk_delay_ms":0,'
+        '"drift_ppm":0,"tear_seed":null}'
     ),
     r.Pause(True): '"do":"pause","paused":true',
     r.Fault((Heal(),)): '"do":"change-faults","changes":[{"is":"heal"}]',

@@ -28,7 +28,8 @@ def test_the_guides_file_as_editors_save_it(file, encoding):
     assert read_project(file).options == {
         "nodes": "3",
         "memory": "400M",
-        "publish": ["8080:80@cluster"],
+        "separate": True,
+        "publish": ["8080:80@1"],
         "volume": [f"{file.parent}:/src:ro"],
     }
 

@@ -59,6 +59,7 @@ class ClusterStatus(ControlAnswer):
     """Who has paused the cluster, if anybody."""
     owner: int = 0
     id: int = 0
+    separate: bool = False
 
     @property
     def running(self) -> list[int]:

@@ -4,25 +4,33 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator, Mapping, Sequence
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Annotated
 
 from ssi.common.durations import SECOND_US, UNITS_US, parse_duration_us
 from ssi.common.errors import ProtocolError, UsageError
-from ssi.common.hostmessages import NodeFaults
-from ssi.common.nodes import NodeNumber, parse_node
+from ssi.common.hostmessages import DriftPpm, NodeFaults
+from ssi.common.nodes import NodeNumber, fold_nodes, parse_node
 from ssi.host.cluster.answers import ControlAnswer
 from ssi.host.net.faults import (
     LONGEST_DELAY_US,
     FaultChange,
     Faults,
     Heal,
+    Partition,
     parse_delay,
     parse_net_change,
     render_faults,
 )
 
 MAX_SKEW_US = 10_000 * UNITS_US["d"]
+
+SINGLE_IMAGE = (
+    "the nodes are a single system image, which leads round faults: host names and localhost reach "
+    "other nodes across a partition, only /data loses writes, and a sync on any node saves them. "
+    "Choose separate=True (--separate), or accept this with separate=False (--no-separate)"
+)
 
 
 class Freeze(FaultChange, kind="freeze"):
@@ -51,15 +59,35 @@ class SpoilDisk(FaultChange, kind="disk"):
     delay_ms: Annotated[int, range(LONGEST_DELAY_US // 1000 + 1)] = 0
 
 
+class Drift(FaultChange, kind="drift"):
+    """Let a node's clocks run too fast or too slowly."""
+
+    node: NodeNumber
+    ppm: DriftPpm
+
+
+class TearWrites(FaultChange, kind="tear"):
+    """Let a crash keep or tear some unflushed writes of a node's data disk; None ends that."""
+
+    node: NodeNumber
+    seed: int | None
+
+
 class Injected(ControlAnswer):
     """The faults of the test network and of the nodes; without arguments: none."""
 
     network: Faults = dataclasses.field(default_factory=Faults)
     nodes: Mapping[NodeNumber, NodeFaults] = dataclasses.field(default_factory=dict)
+    warnings: Sequence[str] = ()
+    """In an answer: why the request's faults may have no effect."""
 
     def of(self, node: int) -> NodeFaults:
         """Return the faults of a node."""
         return self.nodes.get(node, NodeFaults())
+
+    def only(self, node: int) -> Injected:
+        """Return just a node's faults, or for 0 those of the network."""
+        return Injected(nodes={node: self.of(node)}) if node else Injected(self.network)
 
     def after(self, change: FaultChange) -> Injected:
         """Return the faults after a change."""
@@ -70,8 +98,12 @@ class Injected(ControlAnswer):
                 own = dataclasses.replace(self.of(node), paused=paused)
             case Skew(node, skew_s):
                 own = dataclasses.replace(self.of(node), skew_s=skew_s)
+            case Drift(node, ppm):
+                own = dataclasses.replace(self.of(node), drift_ppm=ppm)
             case SpoilDisk(node, fails, delay_ms):
                 own = dataclasses.replace(self.of(node), disk_fails=fails, disk_delay_ms=delay_ms)
+            case TearWrites(node, seed):
+                own = dataclasses.replace(self.of(node), tear_seed=seed)
             case _:
                 return Injected(self.network.after(change), self.nodes)
         return Injected(self.network, {**self.nodes, node: own})
@@ -85,6 +117,10 @@ class Injected(ControlAnswer):
                 yield f"node{node}: paused"
             if faults.skew_s:
                 yield f"node{node}: clock {faults.skew_s:+.12g}s"
+            if faults.drift_ppm:
+                yield f"node{node}: clock drifts {faults.drift_ppm / 10_000:+g}%"
+            if faults.tear_seed is not None:
+                yield f"node{node}: disk tears, seed {faults.tear_seed}"
             if faults.disk_fails:
                 yield f"node{node}: disk fails"
             if faults.disk_delay_ms:
@@ -93,18 +129,33 @@ class Injected(ControlAnswer):
 
 def find_target(change: FaultChange) -> int:
     """Return the node whose boot a change is for; 0 if it is for the network."""
-    return change.node if isinstance(change, Freeze | Skew | SpoilDisk) else 0
+    return change.node if isinstance(change, Freeze | Skew | Drift | SpoilDisk | TearWrites) else 0
 
 
-def parse_fault(words: Sequence[str]) -> FaultChange:
+def explain_futility(change: FaultChange, nodes: Collection[int]) -> str:
+    """Return why a change misses, among the nodes that have ever run; else an empty string."""
+    groups = change.groups if isinstance(change, Partition) else ()
+    named = set[int]().union(*groups, getattr(change, "pair", ())) - {0}
+    if strangers := named.difference(nodes):
+        return f"node {fold_nodes(strangers)} has never run in this cluster"
+    if any(group.issuperset(nodes) for group in groups):
+        return "the partition cuts nothing: all nodes are in one group"
+    return ""
+
+
+def parse_fault(words: Sequence[str]) -> FaultChange:  # noqa: PLR0911 - a case for each kind
     """Parse a command such as ``skew 2 30s``; raises UsageError."""
     match list(words):
-        case ["heal"] | ["partition" | "cut" | "drop" | "delay", *_]:
+        case ["heal"] | ["partition" | "cut" | "drop" | "delay" | "reorder" | "duplicate", *_]:
             return parse_net_change(words)
         case ["pause" | "resume" as verb, node]:
             return Freeze(parse_node(node), paused=verb == "pause")
         case ["skew", node, time]:
             return Skew(parse_node(node), _parse_skew(time))
+        case ["drift", node, rate]:
+            return Drift(parse_node(node), _parse_drift(rate))
+        case ["tear", node, seed] if re.fullmatch("off|[0-9]{1,18}", seed):
+            return TearWrites(parse_node(node), None if seed == "off" else int(seed))
         case ["disk", node, "fail" | "ok" as state]:
             return SpoilDisk(parse_node(node), fails=state == "fail")
         case ["disk", node, "slow", time]:
@@ -118,6 +169,13 @@ def _parse_skew(text: str) -> float:
     if skew_us is not None and abs(skew_us) <= MAX_SKEW_US:
         return round(skew_us / SECOND_US, 9)
     raise UsageError(f"{text!r} is not a skew", hint="such as 30s, -500ms, 2h or 0; 10000d at most")
+
+
+def _parse_drift(text: str) -> int:
+    matched = re.fullmatch(r"([+-]?[0-9]{1,2}(?:\.[0-9]{1,4})?)%?", text)
+    if not matched or abs(float(matched[1])) > 10:
+        raise UsageError(f"{text!r} is not a drift", hint="-10% to 10%, such as 0.5%")
+    return round(float(matched[1]) * 10_000)
 
 
 def _parse_slowness(text: str) -> int:

@@ -104,6 +104,15 @@ class Fault(Answered[Injected], kind="change-faults"):
     """A name for these changes, which replace the earlier changes of that name."""
 
 
+class Corrupt(Answered[ControlAnswer], kind="corrupt"):
+    """Invert some bytes of a node's file."""
+
+    node: NodeNumber
+    path: str
+    offset: wire.Natural
+    count: Annotated[int, range(1, (1 << 20) + 1)]
+
+
 class Pause(Answered[ControlAnswer], kind="pause"):
     """Pause the cluster, or let it go on."""
 

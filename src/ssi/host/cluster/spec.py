@@ -61,6 +61,13 @@ class ClusterSpec(Value):
     """The digest of the packages and the set-up script that the root has got."""
     owner: int = 0
     """A process whose end ends and deletes the cluster."""
+    separate: bool | None = None
+    """Whether the nodes are separate machines; None if the user has not chosen."""
+
+    @property
+    def is_durable(self) -> bool:
+        """Whether a node's fsync goes on to the host's disk. An owner ends with the host."""
+        return {"0": False, "1": True}.get(os.environ.get("SSI_FLUSH", ""), not self.owner)
 
     def to_json(self) -> str:
         """Return the spec in the format of from_json."""

@@ -35,7 +35,8 @@ def find_strays(place: ClusterPlace) -> set[int]:
     others = (other for other in list_running() if other != place and is_alive(other))
     taken = {group for other in others for group in _read_groups(other)}
     noted = {group for group in _read_groups(place) - taken if _is_of(group, place)}
-    return noted | _find_kernels(place.root)
+    # Other clusters read a borrowed root, too.
+    return noted if place.root.is_symlink() else noted | _find_kernels(place.root)
 
 
 def _read_groups(place: ClusterPlace) -> set[int]:

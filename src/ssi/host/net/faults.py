@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Faults of the virtual network: partitions, dropped frames and delays."""
+"""Faults of the virtual network: partitions, and lost, late, reordered or doubled frames."""
 
 from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Annotated, Any, Self
 
 from ssi.common import wire
@@ -31,6 +31,15 @@ class LinkFault(wire.Record):
     drop_ppm: Ppm = 0
     delay_us: DelayUs = 0
     jitter_us: DelayUs = 0
+    reorder_ppm: Ppm = 0
+    duplicate_ppm: Ppm = 0
+
+    def dump(self) -> dict[str, int]:
+        """Return the fields; the later ones only if set, as an older supervisor refuses them."""
+        return {key: value for key, value in vars(self).items() if value or key not in _LATER}
+
+
+_LATER = {"reorder_ppm", "duplicate_ppm"}
 
 
 class FaultChange(Tagged):
@@ -75,6 +84,26 @@ class DropFrames(FaultChange, kind="drop"):
         _check_pair(self.pair)
 
 
+class ReorderFrames(FaultChange, kind="reorder"):
+    """Let later frames pass some frames, both ways."""
+
+    pair: Pair
+    ppm: Ppm
+
+    def __post_init__(self) -> None:
+        _check_pair(self.pair)
+
+
+class DuplicateFrames(FaultChange, kind="duplicate"):
+    """Deliver some frames twice, both ways."""
+
+    pair: Pair
+    ppm: Ppm
+
+    def __post_init__(self) -> None:
+        _check_pair(self.pair)
+
+
 class DelayFrames(FaultChange, kind="delay"):
     """Delay each frame, both ways."""
 
@@ -99,7 +128,7 @@ class Faults(wire.Value):
         """Return the fault for frames from the first to the second node of `pair`."""
         return self.links.get(pair) or self.links.get(ALL) or LinkFault()
 
-    def after(self, change: FaultChange) -> Faults:
+    def after(self, change: FaultChange) -> Faults:  # noqa: PLR0911 - a case for each kind
         """Return the faults after a change of the network."""
         match change:
             case Heal():
@@ -110,6 +139,10 @@ class Faults(wire.Value):
                 return self.with_pairs([pair], drop_ppm=PPM)
             case DropFrames(pair, drop_ppm):
                 return self.with_link(pair, drop_ppm=drop_ppm)
+            case ReorderFrames(pair, ppm):
+                return self.with_link(pair, reorder_ppm=ppm)
+            case DuplicateFrames(pair, ppm):
+                return self.with_link(pair, duplicate_ppm=ppm)
             case DelayFrames(pair, delay_us, jitter_us):
                 return self.with_link(pair, delay_us=delay_us, jitter_us=jitter_us)
         raise TypeError(change)
@@ -133,8 +166,7 @@ class Faults(wire.Value):
         return {
             "groups": [sorted(group) for group in self.groups],
             "links": [
-                {"pair": list(pair), **dataclasses.asdict(fault)}
-                for pair, fault in sorted(self.links.items())
+                {"pair": list(pair), **fault.dump()} for pair, fault in sorted(self.links.items())
             ],
         }
 
@@ -152,6 +184,10 @@ class Faults(wire.Value):
 
 # ---- parsing user input ----
 
+_BY_SHARE: Mapping[str, Callable[[Pair, int], FaultChange]] = {
+    kind.KIND: kind for kind in (DropFrames, ReorderFrames, DuplicateFrames)
+}
+
 
 def parse_net_change(arguments: Sequence[str]) -> FaultChange:
     """Parse a command such as ``drop 1 2 10%`` or ``heal``; raises UsageError."""
@@ -160,8 +196,8 @@ def parse_net_change(arguments: Sequence[str]) -> FaultChange:
             return Partition(tuple(map(parse_nodes, groups)))
         case ["cut", sender, receiver]:
             return CutLink(parse_pair([sender, receiver]))
-        case ["drop", *where, amount]:
-            return DropFrames(parse_pair(where), parse_drop(amount))
+        case ["drop" | "reorder" | "duplicate" as verb, *where, amount]:
+            return _BY_SHARE[verb](parse_pair(where), parse_drop(amount))
         case ["delay", *where, time]:
             return DelayFrames(parse_pair(where), *parse_delay(time))
         case ["heal"]:
@@ -246,9 +282,12 @@ def _name(pair: Pair, faults: Faults) -> str:
 
 
 def _render_link(fault: LinkFault) -> str:
-    parts = []
-    if fault.drop_ppm:
-        parts.append(f"drop {fault.drop_ppm * 100 / PPM:g}%")
+    shares = {
+        "drop": fault.drop_ppm,
+        "reorder": fault.reorder_ppm,
+        "duplicate": fault.duplicate_ppm,
+    }
+    parts = [f"{verb} {ppm * 100 / PPM:g}%" for verb, ppm in shares.items() if ppm]
     if fault.delay_us or fault.jitter_us:
         jitter = f"±{fault.jitter_us / 1000:g}ms" if fault.jitter_us else ""
         parts.append(f"delay {fault.delay_us / 1000:g}ms{jitter}")
@@ -259,7 +298,7 @@ def _render_link(fault: LinkFault) -> str:
 
 
 def _table(body: object, keys: set[str]) -> dict[str, Any]:
-    if not isinstance(body, dict) or body.keys() != keys:
+    if not isinstance(body, dict) or body.keys() - _LATER != keys:
         raise ProtocolError(f"faults: not an object with {', '.join(sorted(keys))}")
     return body
 

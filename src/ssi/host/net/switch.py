@@ -47,6 +47,9 @@ _PUBLISH = 9
 _SOURCE = 10
 _SEND = 11
 _ROUTE = 12
+_DISORDER = 13
+_SEPARATE = 14
+_COUNT = 15
 _CLOSED = 2
 _MAPPED = bytes(10) + b"\xff\xff"
 
@@ -79,6 +82,9 @@ class SwitchPort(Value):
     node: int
     """Of CLUSTER: which of the cluster's uplinks, 0 being that of its first address.
     Of a trunk: the number of the far host, or 0 on a far host."""
+
+
+_NOWHERE = SwitchPort(PortKind.NODE, 0)
 
 
 class PortStats(Value):
@@ -242,8 +248,17 @@ class Switch:
         await self.repeat_faults()
 
     async def _send_faults(self, faults: Faults, network: Network) -> None:
-        nowhere = SwitchPort(PortKind.NODE, 0)
-        await self._ask(_CLEAR, nowhere)
+        await self._draft(faults)
+        await self._ask(_COMMIT, _NOWHERE, network)
+
+    async def count_frames(self, faults: Faults) -> int:
+        """Return the frames that this switch has had on the test network's links of `faults`."""
+        async with self._drafting:
+            await self._draft(faults)
+            return (await self._ask(_COUNT, _NOWHERE)).faulted
+
+    async def _draft(self, faults: Faults) -> None:
+        await self._ask(_CLEAR, _NOWHERE)
         for number, group in enumerate(faults.groups, start=1):
             for node in group:
                 await self._ask(_GROUP, SwitchPort(PortKind.NODE, node), number)
@@ -251,7 +266,13 @@ class Switch:
         for (sender, receiver), fault in sorted(faults.links.items()):
             values = receiver, fault.drop_ppm, fault.delay_us, fault.jitter_us
             await self._ask(_LINK, SwitchPort(PortKind.NODE, sender), *values)
-        await self._ask(_COMMIT, nowhere, network)
+            if fault.reorder_ppm or fault.duplicate_ppm:
+                shares = receiver, fault.reorder_ppm, fault.duplicate_ppm
+                await self._ask(_DISORDER, SwitchPort(PortKind.NODE, sender), *shares)
+
+    async def separate(self) -> None:
+        """Give all frames between nodes the faults of the test network."""
+        await self._ask(_SEPARATE, _NOWHERE)
 
     async def stats(self) -> dict[SwitchPort, PortStats]:
         """Return the counters of each port."""

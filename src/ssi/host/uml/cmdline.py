@@ -7,7 +7,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from ssi.common.addresses import wire_argument
+from ssi.common.addresses import MTU, TEST_MTU, wire_argument
 from ssi.common.wire import Value
 
 DELAY_LOOP = "lpj=30000000"
@@ -76,6 +76,11 @@ class NodeSpec(Value):
     pauses: int | None = None
     """The descriptor of Pauses.file."""
     data: Path | None = None
+    undo_log: int | None = None
+    """The descriptor of the data disk's undo log."""
+    is_separate: bool = False
+    lock_file: int | None = None
+    """The descriptor of the file by which separate machines lock the files of volumes."""
     extra: tuple[str, ...] = ()
 
 
@@ -98,11 +103,15 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
     boot = [f"initrd={spec.ramdisk}"]
     if spec.root:
         # c: several nodes write to the disk; DLM coordinates their writes.
-        boot.append(f"ubd0c={spec.root}")
+        boot.append(f"ubd0{'rc' if spec.is_separate else 'c'}={spec.root}")
     boot.append(f"ubd1={spec.swap}")
     if spec.data:
         boot += [f"ubd2={spec.data}", "ssi.data=/dev/ubdc"]
-    boot.append(wire_argument(spec.node, wires.network))
+    if spec.undo_log is not None:
+        boot.append(f"undo_log=2,{spec.undo_log}")
+    boot.append(wire_argument(spec.node, wires.network, TEST_MTU if spec.is_separate else MTU))
+    if spec.lock_file is not None:
+        boot.append(f"lock_file={spec.lock_file}")
     kernel = KernelSpec(
         kernel=spec.kernel,
         memory_mib=spec.memory_mib,

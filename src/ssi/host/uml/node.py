@@ -46,6 +46,8 @@ class VirtualNode:
     """The kernel's message when the kernel panicked or hung."""
     cut_off: str = ""
     """Why a far node counts as ended, although nobody has seen its end."""
+    tear_seed: int | None = None
+    """Chooses the unflushed writes that the data disk keeps at the node's end."""
 
     def on_notification(self, notification: Notification) -> None:
         """Record a notification from the kernel."""
@@ -99,7 +101,8 @@ async def run_node(
         )
         log = stack.enter_context(uml_log.open("ab"))
         inherited = [*wires.console, wires.line, wires.fence, wires.streams, wires.network, held]
-        inherited += [fd for fd in (spec.turns, spec.pauses) if fd is not None]
+        files = spec.turns, spec.pauses, spec.undo_log, spec.lock_file
+        inherited += [fd for fd in files if fd is not None]
         process = await UmlProcess.start(uml_argv(spec, wires), pass_fds=inherited, log=log)
         theirs.close()  # only the kernel holds its ends from now on
         sample = partial(read_activity, process.group)

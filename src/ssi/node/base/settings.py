@@ -15,6 +15,11 @@ BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 """Names this boot of the node."""
 
 MIRROR, SERVED = "mirror", "served"
+CMDLINE = Path("/proc/cmdline")
+"""The ramdisk's builder loads this module without /proc."""
+IS_SEPARATE = CMDLINE.exists() and "ssi.root=separate" in CMDLINE.read_text().split()
+"""Whether this node is a separate machine. No other node reads its root, so ssid never syncs it:
+a sync would save the writes that a tested program has failed to sync."""
 OF_WARDEN = Path("/run/warden/settings")
 """The devices that a machine's warden has found, as kernel parameters."""
 
@@ -27,7 +32,7 @@ class Settings:
     cluster: str = "ssi"
     token_ms: int = 1000
     root: str = "/dev/ubda"
-    """A device, MIRROR, or SERVED on a far host."""
+    """A device, MIRROR, "separate", or SERVED on a far host."""
     half: str = ""
     """A storage node's half of the mirror."""
     alone: str = ""
@@ -77,4 +82,4 @@ def parse_settings(cmdline: str) -> Settings:
 def read_settings() -> Settings:
     """Return the settings of the running kernel."""
     found = OF_WARDEN.read_text() if OF_WARDEN.exists() else ""
-    return parse_settings(f"{found} {Path('/proc/cmdline').read_text()}")
+    return parse_settings(f"{found} {CMDLINE.read_text()}")

@@ -11,6 +11,7 @@ import asyncio
 import ctypes
 import logging
 import time
+from collections.abc import Callable
 
 from ssi.common.errors import SsiError
 from ssi.common.nodes import FEW
@@ -81,6 +82,8 @@ class Clocks:
         """A virtual node boots with its host's time, and so can wait for a correction."""
         self.skew_s = 0.0
         """How far a tester wants this node's date to be ahead of the cluster's."""
+        self.read_drift_s: Callable[[], float] = lambda: 0
+        """Returns how much further the date is ahead by a tester's drift."""
         self._followed = 0
         self._cluster = cluster
         self._ics = ics
@@ -90,7 +93,7 @@ class Clocks:
         return self._read()
 
     def _read(self) -> float:
-        return time.time() - self.skew_s
+        return time.time() - self.skew_s - self.read_drift_s()
 
     async def run(self) -> None:
         """Correct the clock from time to time, and when there is another init node."""

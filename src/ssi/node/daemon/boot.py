@@ -31,7 +31,7 @@ from ssi.node.cluster import corosync, dlm
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.members import Members
 from ssi.node.objects.ipc.homes import claim_range as claim_identifiers
-from ssi.node.services.testbed.equipment import equip
+from ssi.node.services.testbed.equipment import add_swap, equip
 from ssi.node.userland import root
 from ssi.node.userland.journals import add_journals, learn_journals
 from ssi.node.userland.launcher import check_program
@@ -181,7 +181,7 @@ class Boot:
         self._group.create_task(maintain_range(self._settings.node))
         claim_identifiers(self._cluster)
         state = await self._cluster.wait_known()
-        await root.enter_userland(self._settings.node, state.view.life)
+        await root.enter_userland("/sbin/make-userland", str(self._settings.node), state.view.life)
         await equip(self._settings)
         # The root may stand still when this daemon is restarted.
         await by_own_thread(check_program)
@@ -196,17 +196,7 @@ class Boot:
         await self._cluster.rise()
         self._report("ready")
         # The caller starts the node's services, which the first command may need.
-        self._group.create_task(self._add_swap())
-
-    async def _add_swap(self) -> None:
-        has_one = self._settings.swap in Path("/proc/swaps").read_text().split()
-        if has_one or not Path(self._settings.swap).is_block_device():
-            return
-        try:
-            await root.run("mkswap", self._settings.swap)
-            await root.run("swapon", self._settings.swap)
-        except SsiError as error:
-            logger.warning("no swap: %s", error)
+        self._group.create_task(add_swap(self._settings.swap))
 
     async def tidy(self) -> None:
         """Tidy this node's own files on the root, once the node is up."""

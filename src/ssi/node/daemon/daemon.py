@@ -131,7 +131,7 @@ async def run(  # noqa: PLR0915 - only wiring
             ),
         )
         clocks = Clocks(cluster, ics, is_virtual=settings.is_virtual)
-        TestBed(settings.data, host, cluster, clocks)
+        testbed = TestBed(settings.data, host, cluster, clocks)
         Feed(settings.interface, cluster, ics, space, local)
 
         async def open_node() -> None:
@@ -148,7 +148,7 @@ async def run(  # noqa: PLR0915 - only wiring
                         auto_restart("the cluster address", address.run),
                     ):
                         services.create_task(service)
-                    group.create_task(init.run())
+                    group.create_task(testbed.start(init.run))
 
         async def leave_node(how: str) -> None:
             await drain.empty()

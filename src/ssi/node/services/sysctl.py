@@ -148,7 +148,7 @@ def _apply() -> list[str]:
     return errors
 
 
-async def apply_settings(run: Callable[[str], Awaitable[str]]) -> None:
+async def apply_settings(run: Callable[[str], Awaitable[object]]) -> None:
     """Apply the settings, once a boot; `run` runs a program of the userland."""
 
     async def apply() -> None:

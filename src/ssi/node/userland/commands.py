@@ -4,9 +4,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import dataclasses
 import logging
+import os
 import signal
 from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
 
 from ssi.common import packets, wire
 from ssi.common.changes import Credit
@@ -14,6 +19,7 @@ from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.packets import Kind, Packet, Used
 from ssi.common.tools import BIN, PATH
 from ssi.common.wire import Message, decode, get_flag, get_int, get_object, get_text
+from ssi.node.userland.accounts import find_account
 from ssi.node.userland.command import (
     HostCommand,
     Start,
@@ -27,6 +33,7 @@ from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import LEADS, STAYS, Launcher, Program
 from ssi.node.userland.stdio import Streams, make_pipes, make_terminal
 from ssi.node.userland.streamline import StreamLine
+from ssi.node.userland.tunnel import Tunnel
 
 logger = logging.getLogger(__name__)
 
@@ -57,19 +64,26 @@ class _Running:
         self.credits = {kind: Credit(packets.WINDOW) for kind in OUTPUTS.values()}
         self.command = HostCommand(self._send, self._give_credit)
         self.streams: Streams | None = None
+        self.tunnel: Tunnel | None = None
         self.task: asyncio.Task[None] | None = None
         self._used = Used(Kind.STDIN, line.post, number)
         self._line = line
+
+    def make_tunnel(self) -> None:
+        """Let a connection take the command's place."""
+        self.tunnel = Tunnel(self._send, self._give_credit)
 
     def on_packet(self, packet: Packet) -> None:
         """Handle a packet from the command's client."""
         match packet.kind:
             case Kind.STDIN:
-                self.command.feed(packet.data)
+                (self.tunnel or self.command).feed(packet.data)
             case Kind.CREDIT:
                 stream, count = packets.parse_numbers(packet)
                 if stream in self.credits:
                     self.credits[Kind(stream)].add(count)
+            case Kind.SIGNAL if self.tunnel and self.task:
+                self.task.cancel()
             case Kind.SIGNAL:
                 number, _ = packets.parse_numbers(packet)
                 if 0 < number < signal.NSIG:
@@ -136,14 +150,21 @@ class Commands:
             raise ProtocolError("the command runs already")
         argv = packets.parse_argv(bytes(running.arguments))
         running.arguments.clear()
+        if "port" in options:
+            running.make_tunnel()
         running.task = self._group.create_task(self._run(running, argv, options))
 
     async def _run(self, running: _Running, argv: list[str], options: Message) -> None:
         status, why = None, ""
         try:
-            start = self._prepare(argv, options)
-            running.streams = _make_streams(options)
-            status = await running.command.run(start, running.streams)
+            if running.tunnel:
+                with contextlib.suppress(asyncio.CancelledError):  # the client has hung up
+                    await running.tunnel.run(get_int(options, "port", 1, 65535))
+                status = 0
+            else:
+                start = self._prepare(argv, options)
+                running.streams = _make_streams(options)
+                status = await running.command.run(start, running.streams)
         except SsiError as error:
             why = str(error)
         except OSError as error:
@@ -179,6 +200,10 @@ class Commands:
                 session=session,
                 group=LEADS if session else STAYS,
             )
+            if options.get("user"):
+                program = await in_userland(partial(_become, program, get_text(options, "user")))
+                for fd in fds:  # the program may open /dev/stdout
+                    os.fchown(fd, program.uid, -1)
             return await start_in_userland(self._launcher, program)(fds)
 
         return start
@@ -188,6 +213,20 @@ class Commands:
         why = why if len(why) <= 2 * QUOTED else f"{why[:QUOTED]}...{why[-QUOTED:]}"
         result = {"status": status, "why": why, "taken": taken}
         self._line.post(packets.encode_object(Kind.ENDED, result, number))
+
+
+def _become(program: Program, user: str) -> Program:
+    """Return the program with a user's credentials, in that user's home; raises SsiError."""
+    account = find_account(user, root=Path("/"))
+    own = {"HOME": account.home, "LOGNAME": account.user, "USER": account.user}
+    return dataclasses.replace(
+        program,
+        environment={**program.environment, **own},
+        cwd=account.home if Path(account.home).is_dir() else "/",
+        uid=account.uid,
+        gid=account.gid,
+        groups=account.groups,
+    )
 
 
 def _make_streams(options: Message) -> Streams:

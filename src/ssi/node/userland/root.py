@@ -138,24 +138,13 @@ async def mount_root(device: str) -> None:
     await asyncio.to_thread(_mount, device)
 
 
-async def enter_userland(node: int, life: str) -> None:
-    """Make the userland's namespace, in which SYSROOT is the root; once a boot.
-
-    `life` names this life of the cluster: the files in /dev/shm last as long.
-    """
+async def enter_userland(*script: str) -> None:
+    """Make the userland's namespace, in which `script` makes SYSROOT the root; once a boot."""
     if is_mounted(USERLAND):
         return
     mount_once("cgroup2", cgroups.TOP)
     USERLAND.touch()
-    await run(
-        "unshare",
-        f"--mount={USERLAND}",
-        "--propagation",
-        "private",
-        "/sbin/make-userland",
-        str(node),
-        life,
-    )
+    await run("unshare", f"--mount={USERLAND}", "--propagation", "private", *script)
 
 
 def script_argv(script: str, *words: str) -> list[str]:

@@ -15,7 +15,7 @@ function describe({ groups, links }, from, to) {
   if (sideOf(from) !== sideOf(to) || link.drop_ppm === PPM) return "cut";
   const loss = link.drop_ppm && `${(link.drop_ppm * 100) / PPM}% lost`;
   const delay = (link.delay_us || link.jitter_us) && `${link.delay_us / 1000} ms`;
-  return [loss, delay].filter(Boolean).join(", ");
+  return [loss, delay, link.reorder_ppm && "reordered", link.duplicate_ppm && "doubled"].filter(Boolean).join(", ");
 }
 
 function addCell(row, tag, textContent, className = "") {

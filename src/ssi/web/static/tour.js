@@ -15,7 +15,7 @@ const HOW = {
 };
 
 function goTo(step) {
-  options.tour = step === null ? null : { step, since: picture.events.at(-1)?.number ?? 0, done: false };
+  options.tour = step === null ? null : { step, since: picture.events.findLast((event) => event.kind !== "fault")?.number ?? 0, done: false };
   if (step === null) byId("tour-toggle").focus();
   changed("options");
 }

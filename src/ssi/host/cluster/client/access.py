@@ -6,12 +6,13 @@ from __future__ import annotations
 import asyncio
 import io
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import parse_node
 from ssi.common.wire import Message
+from ssi.host.cluster.answers import ClusterStatus
 from ssi.host.cluster.client.asking import ask_async
 from ssi.host.cluster.client.running import running
 from ssi.host.cluster.faults import parse_fault
@@ -32,24 +33,34 @@ class _Unshown(io.StringIO):
 
 
 class HostAccess(Access):
-    """Commands run as root on the lowest node that is up."""
+    """Commands run as root on the given node, or else on the lowest node that is up."""
 
-    def __init__(self, place: ClusterPlace) -> None:
+    def __init__(self, place: ClusterPlace, node: int = 0) -> None:
+        self.node = node
         self.name = f"cluster {place.id}"
         self.place = place
         self.remarks = _Unshown()
         self._changing_faults = asyncio.Lock()
 
-    async def run(self, argv: Sequence[str], on_output: OnOutput, *, turn: int = 0) -> None:
+    async def _read_status(self) -> ClusterStatus:
         try:
-            status = await self._request(GetStatus())
+            return await self._request(GetStatus())
         except SsiError as error:
             raise ClusterEnded(f"{self.name} has ended") from error
+
+    async def list_machines(self) -> Mapping[int, Access] | None:
+        if not (status := await self._read_status()).separate:
+            return None
+        return {node: HostAccess(self.place, node) for node in status.ready}
+
+    async def run(self, argv: Sequence[str], on_output: OnOutput, *, turn: int = 0) -> None:
+        status = await self._read_status()
         if status.paused:
             raise NodeLost(status.paused)
         if not (ready := status.ready):
             raise NodeLost("no node is up")
-        async with running(self.place, ready[turn % len(ready)], argv, self.remarks) as command:
+        node = self.node or ready[turn % len(ready)]
+        async with running(self.place, node, argv, self.remarks) as command:
             async for data in command.read():
                 on_output(data)
 

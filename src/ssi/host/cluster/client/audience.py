@@ -13,13 +13,16 @@ from ssi.host.build.options import Report
 
 
 class _Notes(Report):
-    """Passes a build's notes on, without its progress."""
+    """Passes a build's notes and steps on, without its progress."""
 
-    def __init__(self, tell: Callable[[str], None]) -> None:
-        self._tell = tell
+    def __init__(self, audience: Audience) -> None:
+        self._audience = audience
+
+    def step(self, name: str) -> None:
+        self._audience.on_slow_step(name)
 
     def note(self, text: str) -> None:
-        self._tell(text)
+        self._audience.announce(text)
 
 
 class Audience(Value):
@@ -29,10 +32,17 @@ class Audience(Value):
     """None for a caller that owns the process and its standard error; see remote.Manner."""
     progress: Callable[[], contextlib.AbstractContextManager[Report]] | None = None
     """Shows a build's progress during a block."""
+    on_slow_step: Callable[[str], None] = lambda _: None
+    """Tells a user who does not see the remarks what takes so long."""
+
+    def announce(self, text: str) -> None:
+        """Write a remark on a step that may take minutes."""
+        self.tell(text)
+        self.on_slow_step(text)
 
     def building(self) -> contextlib.AbstractContextManager[Report]:
         """Report a build during a block. Without `progress`, the build's notes are remarks."""
-        return self.progress() if self.progress else contextlib.nullcontext(_Notes(self.tell))
+        return self.progress() if self.progress else contextlib.nullcontext(_Notes(self))
 
     def tell(self, text: str) -> None:
         """Write a remark."""

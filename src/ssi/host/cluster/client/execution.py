@@ -30,9 +30,13 @@ def encode_exec(
     counted: bool = False,
     terminal: tuple[int, int, str] | None = None,
     environment: Mapping[str, str] | None = None,
+    **more: str | int,
 ) -> bytes:
-    """Return the first bytes on a command's connection. A terminal has rows, columns and a name."""
-    how: wire.Message = {"ramdisk": ramdisk, "counted": counted}
+    """Return the first bytes on a command's connection. A terminal has rows, columns and a name.
+
+    `more` may name a `user`, or the `port` of a server that takes the command's place.
+    """
+    how: wire.Message = {"ramdisk": ramdisk, "counted": counted, **more}
     if terminal:
         how["terminal"] = dict(zip(("rows", "columns", "name"), terminal, strict=True))
     if environment:

@@ -51,6 +51,7 @@ class Job:
         prefix: Sequence[str] = (),
         environment: Mapping[str, str] | None = None,
         ramdisk: bool = False,
+        user: str = "",
     ) -> None:
         self.node = node
         self.args = list(args)
@@ -63,7 +64,9 @@ class Job:
         self._changed = threading.Condition()
         if not args or any("\0" in word for word in (*prefix, *args)):
             raise ValueError("the command is empty, or has a null character")
-        request = encode_exec(node, [*prefix, *args], ramdisk=ramdisk, environment=environment)
+        request = encode_exec(
+            node, [*prefix, *args], ramdisk=ramdisk, environment=environment, user=user
+        )
         self._connection = reach_running(control)
         self._send(request)
         threading.Thread(target=self._follow, daemon=True).start()
@@ -80,6 +83,11 @@ class Job:
     def stderr(self) -> str:
         """The standard error so far."""
         return self._outputs[Kind.STDERR].decode(errors="replace")
+
+    @property
+    def binary_outputs(self) -> tuple[bytes, bytes]:
+        """The standard output and error so far, as bytes."""
+        return bytes(self._outputs[Kind.STDOUT]), bytes(self._outputs[Kind.STDERR])
 
     def write(self, data: str | bytes, *, close: bool = False) -> None:
         """Give the command input without waiting; with `close`, its input ends there."""
@@ -171,6 +179,7 @@ def start_job(
     argv: Sequence[str],
     env: Mapping[str, str] | None = None,
     cwd: str = ".",
+    user: str = "",
 ) -> Job:
     """Start a command that sees only its node's processes. `env` adds variables."""
     prefix = [f"{BIN}/env", "-C", cwd, "--", *map("=".join, (env or {}).items())]
@@ -180,6 +189,7 @@ def start_job(
         argv,
         prefix=prefix if env or cwd != "." else (),
         environment={"SSI_PROC": "local"},
+        user=user,
     )
 
 

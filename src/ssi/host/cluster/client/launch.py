@@ -24,7 +24,13 @@ from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.leftovers import GUARD
 from ssi.host.cluster.client.stopping import END_S
 from ssi.host.cluster.disks.halves import split_root
-from ssi.host.cluster.disks.kept import locked_cluster, locked_root, settle_disks
+from ssi.host.cluster.disks.kept import (
+    borrow_root,
+    locked_cluster,
+    locked_root,
+    own_roots,
+    settle_disks,
+)
 from ssi.host.cluster.key import make_key
 from ssi.host.cluster.liveness import listens, wait_unlocked
 from ssi.host.cluster.requests import Start
@@ -38,7 +44,14 @@ from ssi.host.cluster.spec import (
     remove_runtime,
 )
 from ssi.host.cluster.strays import end_strays
-from ssi.host.disk import GFS2_MAGIC, GFS2_SUPERBLOCK, PRIVATE, copy_disk, explain_full_disk
+from ssi.host.disk import (
+    GFS2_MAGIC,
+    GFS2_SUPERBLOCK,
+    PRIVATE,
+    copy_disk,
+    explain_full_disk,
+    sync_paths,
+)
 from ssi.host.paths import TOP, failed_boot_dir, name_directories, state_dir
 
 SWEEPER = "ssi.host.cluster.sweeper"
@@ -103,17 +116,33 @@ def describe_image(image: Path) -> str:
     return f"{image.resolve()} {status.st_size} {status.st_mtime_ns}"
 
 
+def may_borrow(spec: ClusterSpec) -> bool:
+    """Return whether a cluster only reads its root, and ends before the cache may drop that."""
+    return bool(spec.separate and spec.owner)
+
+
 def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool) -> tuple[str, str]:
     """Give the cluster its own copy of the root, or keep the existing copy.
 
     Return descriptions of the root's source image and of the tar that supplied our own files.
     """
     if request.fresh or not (place.root.exists() and place.spec.exists()):
-        copy_disk(request.prepared or request.root, place.root)
+        image = request.prepared or request.root
+        if may_borrow(request.spec):
+            borrow_root(place, image)
+        else:
+            copy_disk(image, place.root)
         for disk in place.state.glob("data_*.img"):
             disk.unlink()
         return describe_image(request.root), _find_software(place.root, request.software)
     kept = ClusterSpec.from_json(place.spec.read_text())
+    if bool(kept.separate) != bool(request.spec.separate):
+        kind = "separate machines" if kept.separate else "a single system image"
+        raise SsiError(
+            f"cluster {place.id} has the disks of {kind}",
+            hint="`--again` starts it as before, `--new` starts another cluster, and `--fresh` "
+            "discards its data",
+        )
     if explicit and kept.root_source != describe_image(request.root):
         source = kept.root_source.rsplit(" ", 2)[0]
         raise SsiError(
@@ -149,7 +178,11 @@ def _write_spec(place: ClusterPlace, request: StartRequest, source: str, softwar
     partial = place.spec.with_suffix(".partial")
     with explain_full_disk(place.spec):
         partial.write_text(spec.to_json())
+        if spec.is_durable:
+            sync_paths(place.root, partial)
         partial.rename(place.spec)
+        if spec.is_durable:
+            sync_paths(place.state, place.state.parent)
 
 
 def _spawn(
@@ -259,6 +292,12 @@ def _make_directory(number: int) -> ClusterPlace:
     return place
 
 
+def _explain_sizes(place: ClusterPlace, wanted_mib: int) -> Iterator[str]:
+    sizes = {disk.stat().st_size >> 20 for disk in place.state.glob("data_*.img")}
+    if wanted_mib and (kept := sizes - {wanted_mib}):
+        yield f"the kept data disks stay at {min(kept)}M"
+
+
 def launch_cluster(
     request: StartRequest, *, explicit_root: bool, remarks: TextIO | None = None
 ) -> tuple[ClusterPlace, list[int], list[str]]:
@@ -287,15 +326,16 @@ def launch_cluster(
             notes.append(f"ended the nodes that a killed supervisor had left: {ended}")
         settle_disks(place)
         source, software = _prepare_root(place, request, explicit=explicit_root)
+        is_stale = request.software and software != describe_image(request.software)
+        if is_stale or not may_borrow(request.spec):
+            own_roots(place)
+            place.root.chmod(PRIVATE)
         root = held.enter_context(locked_root(place))
-        os.fchmod(root, PRIVATE)
-        if request.software and software != describe_image(request.software):
+        if request.software and is_stale:
             _renew_software(place, request.spec, request.software)
             notes.append("ssi's own programs in the root were of another version, and are renewed")
         _write_spec(place, request, source, software)
-        sizes = {disk.stat().st_size >> 20 for disk in place.state.glob("data_*.img")}
-        if request.spec.data_mib and (kept := sizes - {request.spec.data_mib}):
-            notes.append(f"the kept data disks stay at {min(kept)}M")
+        notes += _explain_sizes(place, request.spec.data_mib)
         if request.spec.disks > 1:
             split_root(place)
         with explain_full_disk(place.key):

@@ -17,6 +17,7 @@ from ssi.host.cluster.spec import FIRST_ID, parse_cluster
 from ssi.host.project import NAME
 
 SWAP_MB = 64
+SEPARATE_DATA = "4G"
 MEMORY_MB = 160
 LEAST_MB = 128
 """With less, the ramdisk and the daemons leave no memory for a command."""
@@ -51,6 +52,7 @@ class StartOptions(Value):
     again: bool = False
     wait: bool = False
     owner: int = 0
+    separate: bool | None = None
 
     @classmethod
     def from_arguments(cls, args: argparse.Namespace) -> Self:
@@ -144,6 +146,11 @@ def add_start_options(parser: argparse.ArgumentParser) -> None:
         help="mount a directory of this host in all nodes",
     )
     parser.add_argument("--data", metavar="SIZE", help="give each node a disk of its own, on /data")
+    parser.add_argument(
+        "--separate",
+        action=argparse.BooleanOptionalAction,
+        help=f"ordinary machines for tests, each with its root on its own disk ({SEPARATE_DATA})",
+    )
     parser.add_argument("-f", "--file", type=Path, help=f"a project's settings (./{NAME})")
     parser.add_argument("--no-file", action="store_true", help=f"do not read ./{NAME}")
     parser.add_argument("--again", action="store_true", help="repeat the cluster's last settings")

@@ -1,28 +1,37 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The prepared roots of projects: one node installs the packages, and runs the set-up script."""
+"""The prepared roots of projects: one node installs the packages, and runs the set-up script.
+
+The cache has the root after each of these steps, so a changed script installs nothing again.
+"""
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
+import io
 import os
 import subprocess
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from ssi.common.errors import BuildError, UsageError
 from ssi.common.tools import BIN
 from ssi.host.build.artifacts import build, find_artifacts
 from ssi.host.build.digest import digest_text
+from ssi.host.build.installer import has_software
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import explain_disk, locked
 from ssi.host.build.root import describe_origin
 from ssi.host.cluster.client.audience import Audience
 from ssi.host.cluster.client.installing import install_packages
-from ssi.host.cluster.client.job import COMMAND_S, finish_job, start_job
+from ssi.host.cluster.client.job import COMMAND_S, WAIT_S, finish_job, start_job
 from ssi.host.cluster.client.launch import StartRequest, describe_image
 from ssi.host.cluster.client.leftovers import discard_cluster
 from ssi.host.cluster.client.options import StartOptions
 from ssi.host.cluster.client.stopping import CLUSTER_S, stop_cluster
+from ssi.host.cluster.disks.maintenance import replay_journals
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.config import ROOT_MIB
 from ssi.host.disk import copy_disk, is_root_image
@@ -31,36 +40,44 @@ from ssi.host.project import Project
 from ssi.host.proxies import PROLOGUE, read_proxies
 from ssi.host.scripts import read_script_beside
 
-KEPT, IN_USE_S = 5, 3600
+KEPT, IN_USE_S = 10, 3600
 """The cache keeps so many roots, and all that were used within this time."""
 MEMORY_MIB = 1024
 
+Start = Callable[[StartOptions], ClusterPlace]
 
-def _choose_options(project: Project, request: StartRequest) -> StartOptions:
+
+def _choose_options(request: StartRequest, root: Path, volumes: list[str]) -> StartOptions:
     """Return the options of the temporary cluster that prepares the root."""
     return StartOptions(
         nodes="1",
-        root=request.root,
         kernel=request.spec.kernel,
         initrd=request.spec.ramdisk,
         memory=str(max(MEMORY_MIB, request.spec.memory_mib)),
         guarded=request.spec.guarded,
-        volume=project.options["volume"],
+        root=root,
+        volume=volumes,
         new=True,
         no_file=True,
         owner=os.getpid(),
     )
 
 
-def _set_up(place: ClusterPlace, project: Project, audience: Audience) -> None:
+def _install(project: Project, audience: Audience, place: ClusterPlace) -> None:
+    audience.announce(f"preparing the root: installing {', '.join(project.packages)}")
+    install_packages(place.control, 1, project.packages)
+
+
+def _set_up(project: Project, audience: Audience, place: ClusterPlace) -> None:
     proxies = read_proxies()
     if proxies.note:
         audience.tell(proxies.note)
-    if project.packages:
-        audience.tell(f"preparing the root: installing {', '.join(project.packages)}")
-        install_packages(place.control, 1, project.packages)
     if script := project.setup:
-        audience.tell("preparing the root: running the set-up script")
+        audience.announce("preparing the root: running the set-up script")
+        if project.packages:  # the script may need their services, or may mend them
+            waiting = start_job(place.control, 1, ["systemctl", "is-system-running", "--wait"])
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                finish_job(waiting, timeout=WAIT_S, check=False)
         script = script if script.startswith("#!") else f"#!/bin/sh -e\n{script}"
         argv = ["sh", "-ec", PROLOGUE + read_script_beside(__file__, "set-up.sh")]
         job = start_job(place.control, 1, argv, proxies.environment)
@@ -106,25 +123,41 @@ def find_root(origin: Path, size_mib: int, audience: Audience) -> Path:
     return _find_cached(f"{describe_origin(origin)} {size_mib} {version}", make)
 
 
-def prepare_root(
-    project: Project,
-    request: StartRequest,
-    audience: Audience,
-    start: Callable[[StartOptions], ClusterPlace],
-) -> Path:
+def _change(
+    start: Start, options: StartOptions, step: Callable[[ClusterPlace], None], target: Path
+) -> None:
+    """Make `target` the root that a temporary cluster has after `step`."""
+    place = start(options)
+    try:
+        step(place)
+        if stop_cluster(place, timeout_s=CLUSTER_S, remarks=io.StringIO()):
+            replay_journals(place)
+        copy_disk(place.root, target, private=True)
+    finally:
+        discard_cluster(place)
+
+
+def renew_root(request: StartRequest, start: Start) -> Path:
+    """Return the request's root with this version's programs, so that no start has to copy it."""
+    root = request.prepared or request.root
+    if not request.software or has_software(root, request.software):
+        return root
+    make = partial(_change, start, _choose_options(request, root, []), lambda _: None)
+    return _find_cached(f"{describe_image(root)} {describe_image(request.software)}", make)
+
+
+def prepare_root(project: Project, request: StartRequest, audience: Audience, start: Start) -> Path:
     """Return a copy of the request's root with the project's packages and set-up."""
 
     def make(target: Path) -> None:
-        place = start(_choose_options(project, request))
-        try:
-            _set_up(place, project, audience)
-            stop_cluster(place, timeout_s=CLUSTER_S, remarks=audience.remarks)
-            copy_disk(place.root, target, private=True)
-        finally:
-            discard_cluster(place)
+        options = _choose_options(request, request.root, project.options["volume"])
+        if project.packages:
+            inputs = f"{sorted(project.packages)} {describe_image(request.root)}"
+            install = partial(_change, start, options, partial(_install, project, audience))
+            options = dataclasses.replace(options, root=_find_cached(inputs, install))
+        _change(start, options, partial(_set_up, project, audience), target)
 
-    inputs = f"{project.digest} {describe_image(request.root)}"
     try:
-        return _find_cached(inputs, make)
+        return _find_cached(f"{project.digest} {describe_image(request.root)}", make)
     except subprocess.SubprocessError as error:
         raise BuildError(f"{project.file}: the root cannot be prepared: {error}") from error

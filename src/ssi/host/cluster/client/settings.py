@@ -35,6 +35,7 @@ def _list_options(spec: ClusterSpec) -> dict[str, Any]:
         "token": None if spec.token_ms == choose_token(spec.nodes) else str(spec.token_ms),
         "disks": spec.disks,
         "guarded": spec.guarded,
+        "separate": spec.separate,
         "hosts": ",".join(spec.hosts) or None,
         "data": f"{spec.data_mib}M" if spec.data_mib else None,
         "address": [*spec.addresses],
@@ -110,4 +111,6 @@ def complete(options: StartOptions) -> StartSettings:
             )
         defaults = _list_options(last)
     missing = {name: value for name, value in defaults.items() if not getattr(options, name)}
+    if options.separate is False:
+        missing.pop("separate", None)
     return StartSettings(dataclasses.replace(options, **missing), cluster, project, last)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import os
 import re
 import shutil
 import time
@@ -18,7 +19,14 @@ from ssi.host.cluster.answers import ClusterStatus
 from ssi.host.cluster.client.asking import Conversation, ask, reach
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.stopping import crash_nodes
-from ssi.host.cluster.disks.kept import INCOMING, list_disks, measure_disks, settle_disks, stopped
+from ssi.host.cluster.disks.kept import (
+    INCOMING,
+    check_borrowed,
+    list_disks,
+    measure_disks,
+    settle_disks,
+    stopped,
+)
 from ssi.host.cluster.liveness import listens
 from ssi.host.cluster.requests import GetStatus, Pause, Steer
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
@@ -80,7 +88,10 @@ def _working(place: ClusterPlace) -> Iterator[Path]:
 def _copy_disks(source: Path, target: Path) -> None:
     target.mkdir()
     for disk in list_disks(source):
-        copy_disk(disk, target / disk.name, private=True)
+        if disk.is_symlink():
+            os.link(check_borrowed(disk), target / disk.name, follow_symlinks=False)
+        else:
+            copy_disk(disk, target / disk.name, private=True)
 
 
 def _sync(directory: Path) -> None:
@@ -120,7 +131,7 @@ def save(place: ClusterPlace, name: str, remarks: TextIO | None = None) -> float
         if listens(place):
             paused_s = _copy_running(place, work / "new", remarks)
         else:
-            with stopped(place):
+            with stopped(place, writes=False):
                 _copy_disks(place.state, work / "new")
         shutil.copy(place.spec, work / "new")
         _sync(work / "new")
@@ -138,8 +149,9 @@ def restore(place: ClusterPlace, name: str, remarks: TextIO | None = None) -> Cl
         source, new = find(place, name), work / "new"
         _copy_disks(source, new)
         then = ClusterSpec.from_json((source / place.spec.name).read_text())
+        now = place.read_spec() or then
         spec = dataclasses.replace(
-            place.read_spec() or then,
+            now if bool(now.separate) == bool(then.separate) else then,
             root_source=then.root_source,
             software=then.software,
             preparation=then.preparation,
@@ -149,8 +161,10 @@ def restore(place: ClusterPlace, name: str, remarks: TextIO | None = None) -> Cl
         status = ask(place, GetStatus()) if listens(place) else None
         if status:
             crash_nodes(place, status.running, remarks)
-        place.root.touch()  # the user may have lost the root
-        with stopped(place):
+        if not place.root.exists():  # the user has lost the root
+            place.root.unlink(missing_ok=True)
+            place.root.touch()
+        with stopped(place, writes=False):
             new.rename(place.state / INCOMING)
             settle_disks(place)
     return status

@@ -28,15 +28,22 @@ from ssi.host.build.root import describe_origin
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.cluster.client import windows
 from ssi.host.cluster.client.audience import Audience
-from ssi.host.cluster.client.launch import StartRequest, check_images, launch_cluster
-from ssi.host.cluster.client.options import LEAST_MB, MEMORY_MB, MIRROR_MB, SWAP_MB, StartOptions
-from ssi.host.cluster.client.prepared import find_root, prepare_root
+from ssi.host.cluster.client.launch import StartRequest, check_images, launch_cluster, may_borrow
+from ssi.host.cluster.client.options import (
+    LEAST_MB,
+    MEMORY_MB,
+    MIRROR_MB,
+    SEPARATE_DATA,
+    SWAP_MB,
+    StartOptions,
+)
+from ssi.host.cluster.client.prepared import find_root, prepare_root, renew_root
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.settings import StartSettings, choose_token, complete, render_settings
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.config import Config, parse_data, parse_setting, read_config
 from ssi.host.far.placement import parse_hosts, place_nodes
-from ssi.host.net.published import parse_published
+from ssi.host.net.published import CLUSTER, parse_published, select_published
 from ssi.host.paths import IS_PACKAGE, SHIPPED
 from ssi.host.project import NAME
 from ssi.host.scripts import read_script_beside
@@ -93,7 +100,9 @@ def _build_images(audience: Audience, *, needs_root: bool) -> None:
     stale = {status.name for status in list_status(BuildOptions()) if status.stale}
     is_supplied = SHIPPED.exists() or os.environ.get("SSI_IMAGES")
     time = "ten minutes" if "kernel" in stale and not is_supplied else "a minute"
-    audience.tell(f"The first start of this version makes the images, which takes about {time}.")
+    audience.announce(
+        f"The first start of this version makes the images, which takes about {time}."
+    )
     with audience.building() as report:
         build_named([*OWN, "root"] if with_debian else list(OWN), BuildOptions(), report)
 
@@ -114,6 +123,23 @@ def _choose_root(settings: StartSettings, config: Config, audience: Audience) ->
     return _image(given, find_artifacts().root, place.root if is_kept else None, "root")
 
 
+def _choose_data(options: StartOptions) -> int:
+    """Return the size of the data disks; raises UsageError for what separate machines lack."""
+    if not options.separate:
+        return parse_data(options.data)
+    mib = parse_data(options.data or SEPARATE_DATA)
+    has_address = set(options.address or ()) - {CLUSTER_ADDRESS}
+    for is_wrong, why in (
+        (not mib, "need their own disks, so --data cannot be 0"),
+        (options.disks == 2, "have no shared root that --disks could mirror"),
+        (options.hosts, "run on one host"),
+        (has_address or select_published(options.publish, CLUSTER), "have no cluster address"),
+    ):
+        if is_wrong:
+            raise UsageError(f"separate machines {why}")
+    return mib
+
+
 def _request(settings: StartSettings, config: Config, audience: Audience) -> StartRequest:
     options = settings.options
     for text in options.publish:
@@ -123,7 +149,7 @@ def _request(settings: StartSettings, config: Config, audience: Audience) -> Sta
     count = parse_number(nodes, "number of nodes", disks, MAX_NODE)
     names = [] if options.hosts is None else parse_hosts(options.hosts)
     hosts = place_nodes(count, names, disks)
-    data, volumes = parse_data(options.data), [parse_volume(text) for text in options.volume]
+    data, volumes = _choose_data(options), [parse_volume(text) for text in options.volume]
     check_volumes(volumes)
     memory = _choose_memory(options, config, audience)
     cpus = _choose_cpus(options, config, audience)
@@ -148,6 +174,7 @@ def _request(settings: StartSettings, config: Config, audience: Audience) -> Sta
         data_mib=data,
         volumes=tuple(map(str, volumes)),
         owner=options.owner,
+        separate=options.separate,
         publish=tuple(options.publish),
         guarded=options.guarded or config.guarded,
         addresses=tuple(dict.fromkeys(options.address or [CLUSTER_ADDRESS])),
@@ -189,6 +216,8 @@ def _prepare(request: StartRequest, settings: StartSettings, audience: Audience)
     elif project and project.digest:
         prepared = prepare_root(project, request, audience, _start_silently)
         request = dataclasses.replace(request, prepared=prepared)
+    if may_borrow(request.spec) and not last:
+        request = dataclasses.replace(request, prepared=renew_root(request, _start_silently))
     spec = dataclasses.replace(request.spec, project=file, preparation=digest)
     return dataclasses.replace(request, spec=spec)
 
@@ -228,5 +257,6 @@ def start_cluster(options: StartOptions, audience: Audience) -> StartedCluster:
             )
     for note in notes:
         audience.tell(note)
-    is_serving = not options.wait or _wait_services(place, nodes[0], audience)
+    asked = nodes if options.separate else nodes[:1]
+    is_serving = not options.wait or all(_wait_services(place, node, audience) for node in asked)
     return StartedCluster(place, nodes, is_whole=is_serving and len(nodes) == len(request.nodes))

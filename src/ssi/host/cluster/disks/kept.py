@@ -14,7 +14,7 @@ from ssi.host.cluster.disks.halves import merge_halves
 from ssi.host.cluster.liveness import is_alive
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.cluster.strays import end_strays
-from ssi.host.disk import lock_disk, sync_paths, try_lock
+from ssi.host.disk import copy_disk, lock_disk, sync_paths, try_lock
 from ssi.host.forks import closed_on_fork
 
 INCOMING = "incoming"
@@ -52,7 +52,30 @@ def locked_root(place: ClusterPlace) -> contextlib.AbstractContextManager[int]:
     return closed_on_fork(lambda: _claim_root(place))
 
 
+def borrow_root(place: ClusterPlace, image: Path) -> None:
+    """Make the root a link to an image that others read too. The link has the image's time."""
+    place.root.unlink(missing_ok=True)
+    place.root.symlink_to(image.resolve())
+    os.utime(place.root, ns=2 * (image.stat().st_mtime_ns,), follow_symlinks=False)
+
+
+def check_borrowed(root: Path) -> Path:
+    """Return the path of a root; raises SsiError if it no longer leads to the same image."""
+    if abs(root.stat().st_mtime - root.lstat().st_mtime) >= 1:  # a file system may round times
+        raise SsiError(f"{root.readlink()} has changed since the cluster's start")
+    return root
+
+
+def own_roots(place: ClusterPlace) -> None:
+    """Replace the borrowed roots of a cluster and of its snapshots by copies."""
+    for root in place.root, *place.snapshots.glob(f"*/{place.root.name}"):
+        if root.is_symlink():
+            copy_disk(check_borrowed(root), root, private=True)
+
+
 def _claim_root(place: ClusterPlace) -> int:
+    if place.root.is_symlink():
+        return os.open(check_borrowed(place.root), os.O_RDONLY | os.O_CLOEXEC)
     fd = lock_disk(place.root)
     if fd is None:
         raise SsiError(
@@ -72,7 +95,7 @@ def measure_disks(directory: Path) -> int:
     """Return the bytes that the disks in `directory` take."""
     # The cluster may just be deleted, or belong to root.
     with contextlib.suppress(FileNotFoundError, PermissionError):
-        return sum(disk.stat().st_blocks * 512 for disk in list_disks(directory))
+        return sum(disk.lstat().st_blocks * 512 for disk in list_disks(directory))
     return 0
 
 
@@ -83,7 +106,7 @@ def settle_disks(place: ClusterPlace) -> None:
         sync_paths(place.state)
         for file in incoming.iterdir():
             link.unlink(missing_ok=True)
-            link.hardlink_to(file)
+            os.link(file, link, follow_symlinks=False)
             link.replace(place.state / file.name)
         for disk in list_disks(place.state):
             if not (incoming / disk.name).exists():
@@ -96,12 +119,14 @@ def settle_disks(place: ClusterPlace) -> None:
 
 
 @contextlib.contextmanager
-def stopped(place: ClusterPlace) -> Iterator[int]:
+def stopped(place: ClusterPlace, *, writes: bool = True) -> Iterator[int]:
     """Keep a stopped cluster from starting during the block; yields the lock of its root."""
     if is_alive(place):
         raise SsiError(f"cluster {place.id} is running, or in use", hint=f"ssi stop {place.id}")
     with locked_cluster(place):
         list(end_strays(place))
         settle_disks(place)
+        if writes:
+            own_roots(place)
         with locked_root(place) as root:
             yield root

@@ -104,10 +104,20 @@ def run_inside(
     """Run a program of the root, with the data disk of `node`; return its status."""
     with stopped(place) as lock:
         more = {"ubd2": place.data(node)} if place.data(node).exists() else {}
-        data = ["mount -t ext4 /dev/ubdc /sysroot/data"] if more else []
+        mounts = [MOUNT, "mount -t ext4 /dev/ubdc /sysroot/data"] if more else [MOUNT]
+        if (spec := place.read_spec()) and spec.separate:
+            if not more:
+                raise SsiError(f"node{node} has never run in cluster {place.id}")
+            mounts = [f"mount-separate {node} /dev/ubdc rw"]
         inside = ["unshare", "--root=/sysroot", "--wd=/root", "env", "LANG=C.UTF-8", *argv]
-        script = "\n".join([MOUNT, *data, shlex.join(inside)])
+        script = "\n".join([*mounts, shlex.join(inside)])
         return _run_script(place, lock, script, output=output, more=more, remarks=remarks)
+
+
+def replay_journals(place: ClusterPlace) -> None:
+    """Make the root of crashed nodes fit for kernels that only read it."""
+    with stopped(place) as lock:
+        _run_script(place, lock, MOUNT)
 
 
 def check_root(place: ClusterPlace, *, repair: bool) -> Finding:
@@ -132,6 +142,8 @@ def check_root(place: ClusterPlace, *, repair: bool) -> Finding:
 
 def grow_root(place: ClusterPlace, size_mib: int) -> None:
     """Enlarge the root's disk and its file system. An interrupted call may be repeated."""
+    if (spec := place.read_spec()) and spec.separate:
+        raise SsiError("separate machines write only to their own disks", hint="ssi start --data")
     with stopped(place) as lock:
         now_mib = place.root.stat().st_size >> 20
         if size_mib != now_mib and size_mib < now_mib + GROWTH_MIB:

@@ -237,7 +237,8 @@ class ControlServer:
         started = False
         self._deadline.cancel()
         try:
-            await self._publishing.open(select_published(self._state.spec.publish, CLUSTER))
+            if not self._state.spec.separate:
+                await self._publishing.open(select_published(self._state.spec.publish, CLUSTER))
             answer = await self._boot(request.nodes, request.hosts or {}, line)
             started = not answer.cancelled
             return answer
@@ -283,6 +284,7 @@ class ControlServer:
             id=self._supervisor.spec.id,
             started=self._started,
             owner=self.owner.pid,
+            separate=bool(self._state.spec.separate),
             paused=self._supervisor.pausing.explain(),
             nodes=[status.describe_node(self._state, live, full_disk) for _, live in nodes],
             published=status.list_published(self._state, self._publishing.ports),
@@ -312,14 +314,17 @@ class ControlServer:
         injected = self._testbed.injected
         lost = {node: loss.why for node, loss in self._supervisor.losses.items()}
         troubles = {node: status.explain_trouble(self._state, live) for node, live in nodes.items()}
-        of_interconnect = render_faults(faults) if faults != Faults() else []
+        is_separate = bool(self._state.spec.separate)
+        networks = {} if is_separate else {"interconnect": faults.dump()}
         return HostFacts(
             phases={node: live.member.stage.shown for node, live in nodes.items()},
             troubles=lost | {node: trouble for node, trouble in troubles.items() if trouble},
-            faults=[*of_interconnect, *injected.render()],
-            networks={"interconnect": faults.dump(), "test": injected.network.dump()},
+            faults=[*_describe(faults), *injected.render()],
+            networks={**networks, "test": injected.network.dump()},
             paused=self._supervisor.pausing.explain(),
             hosts=self._supervisor.hosts.list_names(),
+            events=[*self._testbed.timeline.events],
+            separate=is_separate,
         )
 
     async def _exec(self, request: Exec, line: Line) -> None:
@@ -341,15 +346,26 @@ class ControlServer:
         return answer
 
     async def _net(self, request: Net, _: Line) -> NetFaults:
+        if self._state.spec.separate:
+            raise SsiError("separate machines have no interconnect", hint="use `ssi fault`")
         if (faults := request.faults) is not None:
             await self._supervisor.switch.apply(faults)
+            self._testbed.timeline.add_faults(0, _describe(self._state.faults), _describe(faults))
             self._supervisor.apply(on_faults, faults)
         return NetFaults(self._state.faults)
 
     async def _publish(self, request: Publish, _: Line) -> PublishedPorts:
         ports = [Published.from_text(text) for text in request.ports]
+        if ports and self._state.spec.separate:
+            raise SsiError(
+                "separate machines have no cluster address", hint="ssi start -p PORT@NODE"
+            )
         await (self._publishing.remove if request.remove else self._publishing.add)(ports)
         return PublishedPorts(status.list_published(self._state, self._publishing.ports))
+
+
+def _describe(faults: Faults) -> list[str]:
+    return render_faults(faults) if faults != Faults() else []
 
 
 def _send_notice(line: Line, text: str) -> None:

@@ -28,12 +28,14 @@ from ssi.host.far.placement import MAIN, parse_host
 from ssi.host.net.published import select_published
 from ssi.host.net.switch import Switch
 from ssi.host.net.uplink import NoUplink, uplink_of_node, uplinked, uplinked_on_demand
+from ssi.host.syscalls import memfd_create
 from ssi.host.uml.backtrace import log_backtrace
 from ssi.host.uml.cmdline import NodeSpec
 from ssi.host.uml.cpus import Cpus
 from ssi.host.uml.node import VirtualNode, run_node
 from ssi.host.uml.pauses import Pauses
 from ssi.host.uml.virtiofs import serving
+from ssi.host.uml.writecache import lose_cache
 from ssi.host.volume import check_volumes, parse_volume, render_targets
 
 SERVING_MIB = 4
@@ -60,6 +62,7 @@ class Hosts:
         """Notes on missing features, for the user who starts the cluster."""
         self._cpus = Cpus(spec.cpus)
         self._pauses = Pauses()
+        self._lock_file = memfd_create("locks") if spec.separate else None
         self.read_clock = self._pauses.read_clock
         self._volumes = sorted(map(parse_volume, spec.volumes), key=lambda volume: volume.target)
         self._tasks = [group.create_task(keep_running("the choice of CPUs", self._cpus.watch))]
@@ -76,6 +79,8 @@ class Hosts:
             task.cancel()
         self._kernel.close()
         self._ramdisk.close()
+        if self._lock_file is not None:
+            os.close(self._lock_file)
 
     def name_of(self, node: int) -> str:
         """Return the host on which `node` runs, has run last, or would run."""
@@ -91,6 +96,8 @@ class Hosts:
 
     def disk_of(self, node: int) -> Path | None:
         """Return the image that `node` has as a disk of its own."""
+        if self._spec.separate:  # a build may replace a borrowed root
+            return Path(f"/proc/self/fd/{self._root}")
         if self._spec.disks > 1:
             return self._place.half(node) if node in STORAGE_NODES else None
         return self._place.root if self.name_of(node) == MAIN else None
@@ -187,7 +194,9 @@ class Hosts:
         if data and not data.exists():
             await asyncio.to_thread(make_ext4, data, cluster.data_mib << 20)
         serving_mib = SERVING_MIB * sum(name != MAIN for name in self._names.values())
-        async with self._serving_volumes(node, umid) as devices:
+        async with contextlib.AsyncExitStack() as stack:
+            devices = await stack.enter_async_context(self._serving_volumes(node, umid))
+            undo_log = stack.enter_context(os.fdopen(memfd_create("undo"), "rb")) if data else None
             spec = NodeSpec(
                 node=node,
                 kernel=self._kernel.find(),
@@ -202,6 +211,9 @@ class Hosts:
                 turns=self._cpus.turns,
                 pauses=self._pauses.file,
                 data=data,
+                undo_log=undo_log.fileno() if undo_log else None,
+                is_separate=bool(cluster.separate),
+                lock_file=self._lock_file,
                 extra=(*self._list_parameters(node, token_ms), *devices.values()),
             )
             async with run_node(
@@ -215,6 +227,8 @@ class Hosts:
                     groups.write(f"{virtual.process.group}\n")
                 with self._cpus.binding(node, virtual.process.group, *devices):
                     yield virtual
+            if data and undo_log:
+                await asyncio.to_thread(lose_cache, undo_log, data, virtual.tear_seed)
 
     @contextlib.asynccontextmanager
     async def _serving_volumes(self, node: int, umid: str) -> AsyncIterator[dict[int, str]]:
@@ -252,7 +266,11 @@ class Hosts:
     def _list_parameters(self, node: int, token_ms: int) -> Iterator[str]:
         """Yield the cluster's parameters for the nodes' kernel command lines."""
         yield f"ssi.token_ms={token_ms}"
-        if self._spec.disks > 1:
+        if not self._spec.is_durable:
+            yield "disk_flush=0"
+        if self._spec.separate:
+            yield "ssi.root=separate"
+        elif self._spec.disks > 1:
             yield "ssi.root=mirror"
             if node in STORAGE_NODES:
                 yield "ssi.half=/dev/ubda"

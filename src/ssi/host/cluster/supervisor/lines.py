@@ -37,6 +37,8 @@ class HostLines:
         self._place = place
         self.watchers: list[Callable[[int, str], None]] = []
         """Each is called with a node and the phase that the node reports."""
+        self.on_boot: Callable[[LiveNode], None] = lambda _: None
+        """Called when a node's first ssid listens, before it gets any other order."""
         self.chores = Dispatcher[[LiveNode], None]()
         """Handles the messages on which no decision depends."""
         self.chores.on(hostmessages.Heartbeat, lambda beat, node: node.note_heartbeat(beat))
@@ -96,6 +98,8 @@ class HostLines:
     def _on_hello(self, hello: Hello, node: LiveNode) -> None:
         if hello.node != node.number:
             raise ProtocolError("the hello gives another node's number")
+        if not hello.restarted:
+            self.on_boot(node)
         self._apply(reports.on_hello, node.member, hello)
         if hello.restarted:
             node.health.note_restart(node.read_clock())

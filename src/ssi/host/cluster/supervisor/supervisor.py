@@ -55,6 +55,7 @@ class Supervisor:
         self.losses: dict[int, Loss] = {}
         """Nodes that were lost unasked, until they are added again or removed."""
         self.on_lost: Callable[[Loss], None] = lambda _: None
+        self.on_death: Callable[[LiveNode], None] = lambda _: None
         self.finished = asyncio.Event()
         """Set when the cluster is to end."""
         self._group = group
@@ -160,6 +161,7 @@ class Supervisor:
             case effects.Kill(node):
                 self._group.create_task(self.nodes[node].virtual.process.kill())
             case effects.Forget(node):
+                self.on_death(self.nodes[node])
                 self.nodes.pop(node).streams.lose()
             case effects.KeepApart(nodes):
                 self._group.create_task(self._keep_apart(nodes))
@@ -191,6 +193,7 @@ class Supervisor:
                 self.losses.pop(node, None)
                 self.apply(life.on_launched, node, has_disk=has_disk)
                 status = await self.lines.follow(live)
+                virtual.tear_seed = live.faults.tear_seed
                 logger.info("node%d ended with status %d", node, status)
         except (OSError, SsiError) as error:
             if member.is_pending:

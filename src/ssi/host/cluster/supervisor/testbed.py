@@ -4,22 +4,40 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import dataclasses
 import functools
 import itertools
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection, Iterator
 
 from ssi.common import wire
 from ssi.common.errors import Busy, NodeLost, SsiError, TimedOut
-from ssi.common.hostmessages import Inject, ListTasks, NodeFaults, OrderReply
+from ssi.common.events import EventKind
+from ssi.common.hostmessages import (
+    CorruptFile,
+    CountRequests,
+    Inject,
+    ListTasks,
+    NodeFaults,
+    OrderReply,
+)
 from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher, Tagged
 from ssi.host.cluster.answers import ControlAnswer, TaskStacks
-from ssi.host.cluster.faults import Injected, find_target
-from ssi.host.cluster.requests import Fault, GetStacks, Pause, Steer
+from ssi.host.cluster.faults import (
+    SINGLE_IMAGE,
+    Injected,
+    SpoilDisk,
+    TearWrites,
+    explain_futility,
+    find_target,
+)
+from ssi.host.cluster.requests import Corrupt, Fault, GetStacks, Pause, Steer
 from ssi.host.cluster.supervisor.livenode import LiveNode
 from ssi.host.cluster.supervisor.pausing import DEBUGGER, SNAPSHOT, USER
 from ssi.host.cluster.supervisor.supervisor import Supervisor
+from ssi.host.cluster.supervisor.timeline import HostTimeline
 from ssi.host.net.faults import FaultChange, Faults, Heal
 from ssi.host.net.switch import Network
 
@@ -30,10 +48,22 @@ INJECT_S = 90.0
 TASKS_S = 10.0
 
 
+@dataclasses.dataclass(slots=True, eq=False)
+class _Given:
+    """A change in force."""
+
+    block: str | None
+    change: FaultChange
+    live: LiveNode | None
+    """The boot that has first got the change; None for the network."""
+    hits: int | None = None
+    """The packets on its links, or the requests to its disk, before the change."""
+
+
 class TestBedServer:
     """Serves its share of the control socket's requests.
 
-    One request at a time changes the faults, and a node's faults never reach its next boot. One
+    One request at a time changes the faults. Only a block's faults reach a node's next boot. One
     client at most steers the pauses, and its pause ends with its connection.
     """
 
@@ -43,22 +73,27 @@ class TestBedServer:
         self._supervisor = supervisor
         self._pausing = supervisor.pausing
         self._network = Faults()
-        self._given: list[tuple[str | None, FaultChange, LiveNode | None]] = []
-        """The changes since the last healing, each with its block and the boot that it is for."""
+        self._given: list[_Given] = []
+        """The changes since the last healing."""
+        self._ever_run: set[int] = set()
+        self._has_warned = supervisor.spec.separate is not None
+        self.timeline = HostTimeline(supervisor)
         self._injecting = asyncio.Lock()
         self._serials = itertools.count(1)
         self._replies: dict[tuple[int, int], OrderReply | None] = {}
         """By node and serial number; None while the reply is awaited."""
         self._steerer = ""
         supervisor.lines.chores.on(OrderReply, self._on_reply)
+        supervisor.lines.on_boot = self._on_boot
         requests.on(Fault, self._fault)
+        requests.on(Corrupt, self._corrupt)
         requests.on(Pause, self._pause)
         requests.on(Steer, self._steer)
         requests.on(GetStacks, self._tasks)
 
     @property
     def injected(self) -> Injected:
-        """The faults in force. A node's own faults end with its boot."""
+        """The faults in force."""
         living = self._supervisor.nodes.values()
         nodes = {one.number: one.faults for one in living if one.faults != NodeFaults()}
         return Injected(self._network, nodes)
@@ -93,54 +128,135 @@ class TestBedServer:
             await self._order(self._supervisor.find(request.node), ListTasks, TASKS_S)
         )
 
+    async def _corrupt(self, request: Corrupt, _: Line) -> ControlAnswer:
+        node, path, offset, count = dataclasses.astuple(request)
+        live = self._find_ready(node)
+        await self._order(live, lambda serial: CorruptFile(serial, path, offset, count), INJECT_S)
+        self.timeline.add(EventKind.FAULT, node, f"node{node}: {path} corrupted at {offset}")
+        return ControlAnswer()
+
+    def _find_ready(self, node: int) -> LiveNode:
+        live = self._supervisor.find(node)
+        if not live.member.is_ready:
+            raise Busy(f"node{node} boots or leaves")
+        return live
+
+    def _sum_up(self) -> Injected:
+        """Return the faults that the changes in force add up to, also of nodes that are down."""
+        living = self._supervisor.nodes
+        changes = (
+            one.change
+            for one in self._given
+            if one.block or living.get(find_target(one.change)) is one.live
+        )
+        return functools.reduce(Injected.after, changes, Injected())
+
+    def _on_boot(self, live: LiveNode) -> None:
+        self._ever_run.add(live.number)
+        live.faults = self._sum_up().of(live.number)
+        if live.faults != NodeFaults():
+            live.virtual.line.post(Inject(0, live.faults))
+
     async def _fault(self, request: Fault, _: Line) -> Injected:
         async with self._injecting:
-            old = self.injected
+            old = self._sum_up()
+            ended = [one for one in self._given if one.block and one.block == request.block]
             try:
-                await self._obey(request)
+                await self._obey(request, ended)
             finally:
-                now = self.injected
-                if now != old:
-                    logger.info("faults: %s", "; ".join(now.render()) or "none")
-                    self._supervisor.changes.notify()
-        return now
+                self._note(old, self._sum_up())
+        warnings = [*self._explain_new(request), *[await self._explain_ended(one) for one in ended]]
+        return dataclasses.replace(self.injected, warnings=[*filter(None, warnings)])
 
-    async def _obey(self, request: Fault) -> None:
-        living, old = self._supervisor.nodes, self.injected
-        given = [
-            (block, change, live)
-            for block, change, live in self._given
-            if (not block or block != request.block) and living.get(find_target(change)) is live
-        ]
-        earlier = [Heal(), *(change for _, change, _ in given)] if request.block else []
-        await self._inject(old, functools.reduce(Injected.after, [*earlier, *request.changes], old))
+    def _note(self, old: Injected, new: Injected) -> None:
+        if [*old.render()] != [*new.render()]:
+            logger.info("faults: %s", "; ".join(new.render()) or "none")
+        for node in sorted({0, *old.nodes, *new.nodes}):
+            self.timeline.add_faults(node, [*old.only(node).render()], [*new.only(node).render()])
+
+    def _explain_new(self, request: Fault) -> Iterator[str]:
         for change in request.changes:
-            if isinstance(change, Heal) and not request.block:
-                given.clear()
-            given.append((request.block, change, living.get(find_target(change))))
-        self._given = given
+            if any(Injected().after(change).render()):
+                yield "" if self._has_warned else SINGLE_IMAGE
+                self._has_warned = True
+                yield explain_futility(change, self._ever_run)
+            elif request.block and not isinstance(change, Heal):
+                yield "the fault's amount is zero, or rounds to zero"
 
-    async def _inject(self, old: Injected, new: Injected) -> None:
-        supervisor = self._supervisor
-        changed = [supervisor.find(n) for n in {*old.nodes, *new.nodes} if old.of(n) != new.of(n)]
-        for live in changed:
-            faults = new.of(live.number)
-            if (faults.disk_fails or faults.disk_delay_ms) and not supervisor.spec.data_mib:
-                raise SsiError("the nodes have no data disks", hint="ssi start --data 1G")
-            if faults != NodeFaults() and not live.member.is_ready:
-                raise Busy(f"node{live.number} boots or leaves")
-        if new.network != old.network:
+    async def _count_hits(self, given: _Given) -> int | None:
+        """Return None if nobody can tell, or if the block's beginning has warned already."""
+        switch, alone = self._supervisor.switch, Injected().after(given.change)
+        if not given.block or explain_futility(given.change, self._ever_run):
+            return None
+        if alone.network != Faults() and not switch.followers:
+            return await switch.count_frames(alone.network)
+        if isinstance(given.change, SpoilDisk) and any(alone.render()) and given.live:
+            with contextlib.suppress(SsiError, ValueError):  # the node has crashed
+                return int(await self._order(given.live, CountRequests, TASKS_S))
+        return None
+
+    async def _explain_ended(self, given: _Given) -> str:
+        """Return why a block has had no effect, or an empty string."""
+        live = given.live
+        if isinstance(given.change, TearWrites) and live:
+            has_crashed = live.member.is_gone and not live.member.is_leaving
+            why = f"no write was torn: node{live.number} has not crashed during the block"
+            return "" if has_crashed else why
+        if given.hits is None or given.hits != await self._count_hits(given):
+            return ""
+        if live:
+            return "the fault has hit no request: no program has read or synced on that disk"
+        way = "" if self._supervisor.spec.separate else " by `node.address`"
+        return f"the fault has hit no packet: no program has sent any on these links{way}"
+
+    async def _obey(self, request: Fault, ended: Collection[_Given]) -> None:
+        before = self._given
+        given = [one for one in before if one not in ended]
+        new = [_Given(request.block, change, self._check(change)) for change in request.changes]
+        for one in new:
+            one.hits = await self._count_hits(one)
+            given = [] if isinstance(one.change, Heal) and not request.block else [*given, one]
+        self._given = given  # a node that boots meanwhile gets the new faults
+        try:
+            await self._inject({one.live.number for one in new if one.live})
+        except TimedOut:
+            raise  # the node may still obey
+        except SsiError:
+            self._given = [one for one in before if one not in ended]
+            raise
+
+    def _check(self, change: FaultChange) -> LiveNode | None:
+        """Return the boot that a change is for; raises SsiError if it cannot have that fault."""
+        node = find_target(change)
+        faults = Injected().after(change).of(node)
+        if faults == NodeFaults():
+            return self._supervisor.nodes.get(node)
+        live = self._find_ready(node)
+        needs_disk = faults.disk_fails or faults.disk_delay_ms or faults.tear_seed is not None
+        if needs_disk and not self._supervisor.spec.data_mib:
+            raise SsiError("the nodes have no data disks", hint="ssi start --data 1G")
+        return live
+
+    async def _inject(self, targets: Collection[int]) -> None:
+        """Bring the switch and the nodes in line; only the loss of a target is an error."""
+        supervisor, new = self._supervisor, self._sum_up()
+        if new.network != self._network:
             await supervisor.switch.apply(new.network, Network.TEST)
             self._network = new.network
-        for live in changed:
-            before, live.faults = live.faults, new.of(live.number)
-            try:
-                await self._order(live, functools.partial(Inject, faults=live.faults), INJECT_S)
-            except TimedOut:
-                raise  # the node may still obey
-            except SsiError:
-                live.faults = before
-                raise
+        for live in list(supervisor.nodes.values()):
+            if live.member.boot and live.faults != new.of(live.number):
+                with contextlib.suppress(*(() if live.number in targets else (NodeLost,))):
+                    await self._give(live, new.of(live.number))
+
+    async def _give(self, live: LiveNode, faults: NodeFaults) -> None:
+        before, live.faults = live.faults, faults
+        try:
+            await self._order(live, functools.partial(Inject, faults=faults), INJECT_S)
+        except TimedOut:
+            raise  # the node may still obey
+        except SsiError:
+            live.faults = before
+            raise
 
     def _check_calm(self) -> None:
         """Raise Busy if a pause would break a deadline of the host, or disturb another client."""

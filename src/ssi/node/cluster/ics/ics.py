@@ -101,13 +101,17 @@ class Ics:
         """Talk to the other nodes until cancelled."""
         security = self._secure(await self._key, node_name(self.node))
         async with asyncio.TaskGroup() as group:
-            there, back = _Loopback(), _Loopback()
-            self._own = Client(there)
-            there.take = Server(self.node, back, self._handlers, group).on_message
-            back.take = self._own.on_message
             self._make_link = lambda node: Link(node, self._known, self._endpoints, security, group)
-            self._ready.set()
+            self.open_loopback(group)
             await self._gate.run(security)
+
+    def open_loopback(self, group: asyncio.TaskGroup) -> None:
+        """Answer this node's own calls, in tasks of `group`."""
+        there, back = _Loopback(), _Loopback()
+        self._own = Client(there)
+        there.take = Server(self.node, back, self._handlers, group).on_message
+        back.take = self._own.on_message
+        self._ready.set()
 
     def _lose(self, node: int) -> None:
         if link := self._links.pop(node, None):

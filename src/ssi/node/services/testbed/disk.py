@@ -8,11 +8,16 @@ import os
 import struct
 from pathlib import Path
 
-from ssi.common.hostmessages import NodeFaults
+from ssi.common.errors import SsiError
+from ssi.common.hostmessages import CorruptFile, NodeFaults
 from ssi.node.base.smallfiles import closing_fd, read_text
+from ssi.node.userland.root import VM
 
 MAPPED = Path("/dev/dm-0")
 """ssid makes this device before any user can make another."""
+
+WRITEBACK_CS = {"dirty_expire_centisecs": (3000, 0), "dirty_writeback_centisecs": (500, 2)}
+"""The kernel's default, and the value for a disk that tears."""
 
 # linux/dm-ioctl.h: struct dm_ioctl and struct dm_target_spec
 _HEAD = struct.Struct("=6I4xI16x128s136x")
@@ -45,3 +50,29 @@ def map_disk(device: str, faults: NodeFaults) -> None:
     sectors = int(read_text(f"/sys/block/{Path(device).name}/size"))
     _call(_DM_TABLE_LOAD_CMD, _TARGET.pack(0, sectors, kind, parameters.encode()))
     _call(_DM_DEV_SUSPEND_CMD)  # without DM_SUSPEND_FLAG, this command resumes
+
+
+def count_requests() -> str:
+    """Return the number of reads and writes that MAPPED has got."""
+    fields = read_text(f"/sys/block/{MAPPED.name}/stat").split()
+    reads, writes, pending = int(fields[0]), int(fields[4]), int(fields[8])
+    return str(reads + writes + pending)
+
+
+def set_writeback(*, eager: bool) -> None:
+    """Have the kernel pass dirty pages on to the disk's cache at once, as it may; or as usual."""
+    for name, values in WRITEBACK_CS.items():
+        (VM / name).write_text(str(values[eager]))
+
+
+def corrupt(order: CorruptFile) -> None:
+    """Invert some bytes of a file on the disk, and keep its times; raises OSError, SsiError."""
+    if not Path(order.path).is_file():
+        raise SsiError(f"{order.path} is no regular file")
+    with closing_fd(os.open(order.path, os.O_RDWR | os.O_DSYNC | os.O_CLOEXEC)) as fd:
+        before = os.fstat(fd)
+        if order.offset + order.count > before.st_size:
+            raise SsiError(f"{order.path} has only {before.st_size} bytes")
+        data = os.pread(fd, order.count, order.offset)
+        os.pwrite(fd, bytes(byte ^ 0xFF for byte in data), order.offset)
+        os.utime(fd, ns=(before.st_atime_ns, before.st_mtime_ns))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The test network, the data disk and the host's directories, which a boot sets up."""
+"""The test network, the data disk, swap and the host's directories, which a boot sets up."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ from ssi.common.addresses import (
 )
 from ssi.common.errors import SsiError
 from ssi.common.hostmessages import NodeFaults
+from ssi.node.base.libc import syscall
 from ssi.node.base.scripts import read_script
 from ssi.node.base.settings import Settings
+from ssi.node.base.smallfiles import closing_fd
 from ssi.node.services.testbed.disk import MAPPED, map_disk
 from ssi.node.userland import root
 from ssi.node.userland.inside import in_userland
@@ -32,6 +34,11 @@ FORGETFUL = "commit=3600,noauto_da_alloc,noinit_itable"
 
 _MS_NOSUID = 2
 _MS_NODEV = 4
+_SYS_OPEN_TREE, _SYS_MOVE_MOUNT = 428, 429
+_AT_FDCWD = -100
+_CLONE_LINK = 0x101
+"""OPEN_TREE_CLONE and AT_SYMLINK_NOFOLLOW."""
+_MOVE_MOUNT_F_EMPTY_PATH = 4
 
 
 def _mount(source: str, target: Path, kind: str, flags: int, options: str = "") -> None:
@@ -58,12 +65,52 @@ async def equip(settings: Settings) -> None:
         if settings.data:
             map_disk(settings.data, NodeFaults())
             await in_userland(partial(_mount, str(MAPPED), DATA, "ext4", 0, FORGETFUL))
-        for number, text in enumerate(filter(None, settings.volumes.split(","))):
-            target = Path(os.fsdecode(bytes.fromhex(text[2:])))
-            flags = _MS_NOSUID | _MS_NODEV
-            if text.startswith("ro"):
-                flags |= root.MS_RDONLY
-            await in_userland(partial(_mount, f"host{number}", target, "virtiofs", flags))
     except OSError as error:
-        raise SsiError(f"mounting {error.filename or DATA}: {error.strerror}") from error
+        raise SsiError(f"mounting {DATA}: {error.strerror}") from error
+    await _mount_volumes(settings)
     DONE.touch()
+
+
+def _show_root_of_init() -> None:
+    """Cover PID 1's view with the reader's, or packages would take the userland for a chroot."""
+    for name in "root", "mountinfo":
+        link, covered = Path("/cluster", name), f"/proc/1/{name}".encode()
+        link.symlink_to(f"/proc/self/{name}")
+        with closing_fd(syscall(_SYS_OPEN_TREE, _AT_FDCWD, bytes(link), _CLONE_LINK)) as tree:
+            syscall(_SYS_MOVE_MOUNT, tree, b"", _AT_FDCWD, covered, _MOVE_MOUNT_F_EMPTY_PATH)
+
+
+async def equip_separate(settings: Settings) -> None:
+    """Make the root and the userland of a separate machine, once a boot; raises SsiError."""
+    if DONE.exists():
+        return
+    map_disk(settings.data, NodeFaults())
+    await root.run("/sbin/mount-separate", str(settings.node), str(MAPPED), FORGETFUL)
+    await root.enter_userland("/sbin/make-separate", str(settings.node))
+    await in_userland(_show_root_of_init)
+    await _mount_volumes(settings)
+    DONE.touch()
+
+
+async def _mount_volumes(settings: Settings) -> None:
+    for number, text in enumerate(filter(None, settings.volumes.split(","))):
+        target = Path(os.fsdecode(bytes.fromhex(text[2:])))
+        flags = _MS_NOSUID | _MS_NODEV
+        if text.startswith("ro"):
+            flags |= root.MS_RDONLY
+        try:
+            await in_userland(partial(_mount, f"host{number}", target, "virtiofs", flags))
+        except OSError as error:
+            raise SsiError(f"mounting {error.filename}: {error.strerror}") from error
+
+
+async def add_swap(device: str) -> None:
+    """Swap to a disk, if the node has it."""
+    has_one = device in Path("/proc/swaps").read_text().split()
+    if has_one or not Path(device).is_block_device():
+        return
+    try:
+        await root.run("mkswap", device)
+        await root.run("swapon", device)
+    except SsiError as error:
+        logger.warning("no swap: %s", error)

@@ -6,12 +6,22 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
 from ssi.common import wire
+from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
-from ssi.common.hostmessages import Inject, ListTasks, NodeFaults, OrderReply, Resumed
+from ssi.common.hostmessages import (
+    CorruptFile,
+    CountRequests,
+    Inject,
+    ListTasks,
+    NodeFaults,
+    OrderReply,
+    Resumed,
+)
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.base.tasks import Tasks
@@ -19,16 +29,17 @@ from ssi.node.cluster.clocks import Clocks, step_clock
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
-from ssi.node.services.testbed import freezer
-from ssi.node.services.testbed.disk import map_disk
+from ssi.node.services.testbed import drift, equipment, freezer
+from ssi.node.services.testbed.disk import corrupt, count_requests, map_disk, set_writeback
 from ssi.node.services.testbed.stacks import render_stacks
+from ssi.node.userland.inside import in_userland
 
 RECORD = Path("/run/ssi/faults.json")
 """The faults in force, for a restarted ssid."""
 
 
 class TestBed:
-    """Carries out the orders. None of them needs the root."""
+    """Carries out the orders. Only a corruption needs the root."""
 
     def __init__(self, data_disk: str, host: HostLine, cluster: Cluster, clocks: Clocks) -> None:
         self._data_disk = data_disk
@@ -40,13 +51,45 @@ class TestBed:
         saved = wire.decode(RECORD.read_bytes()) if RECORD.exists() else {}
         self._faults = wire.load(NodeFaults, saved)
         clocks.skew_s = self._faults.skew_s
+        clocks.read_drift_s = lambda: drift.read_gain_s(self._faults.drift_ppm)
+        self._changes = Changes()
+        self._is_booting = not equipment.DONE.exists()
+        self._early: list[Inject] = []
+        """The orders that wait until the disk is mounted."""
+        cluster.before_up.append(self._catch_up)
         host.on(Inject, self._on_inject)
+        host.on(CorruptFile, self._on_corrupt)
+        host.on(CountRequests, lambda order: host.send(OrderReply(order.serial, count_requests())))
         host.on(ListTasks, lambda order: host.send(OrderReply(order.serial, render_stacks())))
         host.on(Resumed, lambda message: step_clock(message.paused_s))
         cluster.on_change.append(self._on_change)
 
     def _on_inject(self, order: Inject) -> None:
-        self._tasks.spawn(self._inject(order))
+        if self._is_booting:
+            self._early.append(order)
+        else:
+            self._tasks.spawn(self._inject(order))
+
+    async def _catch_up(self) -> None:
+        while self._early:
+            await self._inject(self._early.pop(0))
+        self._is_booting = False
+
+    async def start(self, services: Callable[[], Awaitable[None]]) -> None:
+        """Run the node's services; those of a node that boots paused wait for the pause's end."""
+        await self._changes.wait_for(lambda: not self._faults.paused)
+        await services()
+
+    def _on_corrupt(self, order: CorruptFile) -> None:
+        self._tasks.spawn(self._corrupt(order))
+
+    async def _corrupt(self, order: CorruptFile) -> None:
+        try:
+            await in_userland(lambda: corrupt(order))
+        except (OSError, SsiError) as error:
+            self._host.send(OrderReply(order.serial, str(error), failed=True))
+        else:
+            self._host.send(OrderReply(order.serial))
 
     def _on_change(self, _: State, now: State) -> None:
         """Heal a node that leaves: its services must be able to stop."""
@@ -74,6 +117,12 @@ class TestBed:
                 step_clock(new.skew_s - old.skew_s)
                 self._clocks.skew_s = new.skew_s
                 self._note(skew_s=new.skew_s)
+            if new.drift_ppm != old.drift_ppm:
+                drift.change_drift(old.drift_ppm, new.drift_ppm)
+                self._note(drift_ppm=new.drift_ppm)
+            if new.tear_seed != old.tear_seed:
+                set_writeback(eager=new.tear_seed is not None)
+                self._note(tear_seed=new.tear_seed)
             if (new.disk_fails, new.disk_delay_ms) != (old.disk_fails, old.disk_delay_ms):
                 await asyncio.to_thread(map_disk, self._data_disk, new)
                 self._note(disk_fails=new.disk_fails, disk_delay_ms=new.disk_delay_ms)
@@ -86,3 +135,4 @@ class TestBed:
     def _note(self, **changes: Any) -> None:  # noqa: ANN401
         self._faults = dataclasses.replace(self._faults, **changes)
         replace_file(RECORD, wire.encode(self._faults))
+        self._changes.notify()

@@ -10,12 +10,19 @@ from typing import TypeVar
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
+from ssi.node.base.settings import IS_SEPARATE
 
 R = TypeVar("R", bound=wire.Record)
 
 STAMPS = Path("/var/lib/systemd/timers")
 """As with systemd, a file's time says when its timer elapsed last, or first started."""
-RECORDS = Path("/var/lib/ssi/units")
+RECORDS = Path("/run/systemd/records" if IS_SEPARATE else "/var/lib/ssi/units")
+
+
+def _hand_on(fd: int) -> None:
+    """Make a file outlast this node."""
+    if not IS_SEPARATE:
+        os.fsync(fd)
 
 
 def read_stamp(name: str) -> float:
@@ -29,7 +36,7 @@ def write_stamp(name: str, moment: float) -> None:
     STAMPS.mkdir(parents=True, exist_ok=True)
     with (STAMPS / f"stamp-{name}").open("w") as file:
         os.utime(file.fileno(), (moment, moment))
-        os.fsync(file.fileno())
+        _hand_on(file.fileno())
 
 
 def read_record(name: str, kind: type[R]) -> R:
@@ -45,4 +52,4 @@ def write_record(name: str, record: wire.Record) -> None:
     RECORDS.mkdir(parents=True, exist_ok=True)
     with os.fdopen(os.open(RECORDS / name, os.O_WRONLY | os.O_CREAT, 0o644), "wb", 0) as file:
         file.write(wire.encode(record).rjust(os.fstat(file.fileno()).st_size))
-        os.fsync(file.fileno())
+        _hand_on(file.fileno())

@@ -11,6 +11,7 @@ from ssi.common.addresses import node_name
 from ssi.common.tools import OWN_PATH
 from ssi.node.base import cgroups, features
 from ssi.node.base.scripts import read_script
+from ssi.node.base.settings import IS_SEPARATE
 from ssi.node.cluster.state.units import Links
 from ssi.node.services.engine.lifecycle import SKIPPED
 from ssi.node.services.engine.runner import DONE, Outcome
@@ -49,7 +50,9 @@ class Workplace(UnitCommands):
 
     async def keep_host_name(self, name: str, first: int) -> int:
         """Return the node whose host name a unit has, or 0; a new unit gets that of `first`."""
-        return await in_userland(lambda: hostnames.keep(name, first)) if features.NAMES else 0
+        if IS_SEPARATE or not features.NAMES:
+            return 0
+        return await in_userland(lambda: hostnames.keep(name, first))
 
     async def load(self, name: str, named: int = 0) -> tuple[Unit, list[str]]:
         """Return a unit as its files have it now, and the names of its socket units."""

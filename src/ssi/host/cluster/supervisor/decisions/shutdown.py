@@ -40,7 +40,11 @@ def on_switch_off(state: State) -> None:
 def on_death(state: State, member: Member) -> None:
     """End the cluster when its last node has left, unless a reboot follows."""
     state.reboot_awaits.discard(member)
-    if member.is_leaving and not (state.members or state.rebooting or state.is_stopping):
+    if state.spec.separate:  # a machine reboots alone, and one that is off may be switched on
+        if member.number in state.rebooting and not state.is_stopping:
+            state.rebooting.remove(member.number)
+            state.reboots.append(Reboot(_start_each(state, [member.number]), ()))
+    elif member.is_leaving and not (state.members or state.rebooting or state.is_stopping):
         state.emit(Finish())
 
 
@@ -88,5 +92,5 @@ def _continue_reboot(state: State, reboot: Reboot) -> None:
         reboot.starts = [PendingStart(reboot.rest)]
         reboot.rest = ()
         starting.begin(state, reboot.starts[0], beside=FEW)
-    elif not state.members:
+    elif not (state.members or state.spec.separate):
         state.emit(Finish())

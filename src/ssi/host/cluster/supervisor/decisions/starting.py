@@ -47,7 +47,8 @@ def on_start(state: State, start: PendingStart, sites: Mapping[int, Site]) -> No
     """A user starts nodes. A ring that grows gets the token time that it needs."""
     state.sites.update(sites)
     size = len({*start.nodes, *state.members, *_find_apart(state)})
-    if state.members and size > FEW and size * totem.TOKEN_EACH_MS > state.token_ms:
+    has_ring = state.members and not state.spec.separate
+    if has_ring and size > FEW and size * totem.TOKEN_EACH_MS > state.token_ms:
         state.token_ms = size * totem.TOKEN_EACH_MS
         state.emit(WriteLog(f"the token time is now {state.token_ms} ms"))
         state.tell_all(TokenTime(state.token_ms))
@@ -60,7 +61,7 @@ def begin(state: State, start: PendingStart, *, beside: int = 0) -> None:
     start.size = len(state.members) + len(nodes)
     start.timeout_s = BOOT_S + BOOT_EACH_S * (start.size + beside)
     founders = 0 if state.members else len(STORAGE_NODES)
-    together = len(nodes) if start.size <= FEW else founders
+    together = len(nodes) if start.size <= FEW or state.spec.separate else founders
     start.joiners = nodes[together:]
     for node in nodes[:together]:
         start.members[node] = Member(node, Wanted(state.now_s, start.timeout_s))

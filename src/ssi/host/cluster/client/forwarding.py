@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A port of the host's loopback that leads to a server of one node, on the node's stream line."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import socket
+import struct
+import threading
+from pathlib import Path
+
+from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
+from ssi.common.packets import CHUNK
+from ssi.host.cluster.client.asking import reach_running
+from ssi.host.cluster.client.execution import Execution, encode_exec
+
+AGAIN_S = 0.1
+_RESET_AT_CLOSE = struct.pack("ii", 1, 0)
+
+
+class ForwardedPort:
+    """Serves in a thread until `close`. Each connection asks the node's present boot."""
+
+    def __init__(self, control: Path, node: int, inner_port: int) -> None:
+        self._control = control
+        self._request = encode_exec(node, [f"port {inner_port}"], port=inner_port)
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._listener.setblocking(False)
+        self.port: int = self._listener.getsockname()[1]
+        self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()), daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """Give the port up, and reset its connections."""
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._thread.join()
+
+    async def _serve(self) -> None:
+        tasks = set()
+        with self._listener:
+            while client := await self._accept():
+                tasks.add(task := asyncio.create_task(self._attend(client)))
+                task.add_done_callback(tasks.discard)
+                await asyncio.sleep(0)  # the task takes the socket over
+
+    async def _accept(self) -> socket.socket | None:
+        """Return None after `close`. Any other error, such as a lack of descriptors, passes."""
+        while True:
+            try:
+                return (await asyncio.get_running_loop().sock_accept(self._listener))[0]
+            except OSError as error:
+                if error.errno == errno.EINVAL:
+                    return None
+            await asyncio.sleep(AGAIN_S)
+
+    async def _attend(self, client: socket.socket) -> None:
+        """Carry one connection. Only the server's own close becomes an end of file."""
+        with client, contextlib.suppress(OSError, SsiError):
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            reader, writer = await asyncio.open_connection(sock=reach_running(self._control))
+            with contextlib.closing(writer):
+                writer.write(self._request)
+                if await _carry(client, reader, writer):
+                    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, bytes(8))
+
+
+async def _carry(
+    client: socket.socket, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> bool:
+    """Return whether the server has closed the connection in order."""
+    loop, execution, credit = asyncio.get_running_loop(), Execution(writer.write), Changes()
+
+    async def send() -> None:
+        try:
+            while data := await loop.sock_recv(client, CHUNK):
+                execution.write(data)
+                await credit.wait_for(lambda: execution.wants_input)
+            execution.write(b"", close=True)
+        except OSError:
+            writer.close()
+
+    sending = asyncio.create_task(send())
+    try:
+        while not execution.ending:
+            for event in execution.receive(await reader.read(CHUNK)):
+                if not isinstance(event, str):
+                    await loop.sock_sendall(client, event[1])
+            credit.notify()
+    finally:
+        sending.cancel()
+        await asyncio.wait([sending])
+    return execution.ending.status == 0

@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The events that only the host knows: faults, and the boots and ends of separate machines."""
+
+from __future__ import annotations
+
+import collections
+import itertools
+import time
+from collections.abc import Sequence
+
+from ssi.common.events import Event, EventKind
+from ssi.host.cluster.supervisor.livenode import LiveNode
+from ssi.host.cluster.supervisor.supervisor import Supervisor
+
+REMEMBERED = 100
+MAX_TEXT = 200
+
+
+class HostTimeline:
+    """The last events. They have numbers of their own, and no view."""
+
+    def __init__(self, supervisor: Supervisor) -> None:
+        self._supervisor = supervisor
+        self._numbers = itertools.count(1)
+        self.events = collections.deque[Event](maxlen=REMEMBERED)
+        if supervisor.spec.separate:
+            supervisor.lines.watchers.append(self._on_phase)
+            supervisor.on_death = self._on_death
+
+    def add(self, kind: EventKind, node: int, text: str) -> None:
+        """Note an event of a node; one of the network (0) stands with the lowest node."""
+        node = node or min(self._supervisor.nodes, default=1)
+        self.events.append(Event(next(self._numbers), time.time(), 0, kind, node, text[:MAX_TEXT]))
+        self._supervisor.changes.notify()
+
+    def add_faults(self, node: int, old: Sequence[str], new: Sequence[str]) -> None:
+        """Note the difference between two descriptions of the faults."""
+        ended = (f"end of {line}" for line in old if line not in new)
+        for text in *ended, *(line for line in new if line not in old):
+            self.add(EventKind.FAULT, node, text)
+
+    def _on_phase(self, node: int, phase: str) -> None:
+        if phase == "ready":
+            self.add(EventKind.NODEUP, node, f"node{node} is up")
+
+    def _on_death(self, live: LiveNode) -> None:
+        how = "has shut down" if live.member.is_leaving else "has crashed"
+        self.add(EventKind.NODEDOWN, live.number, f"node{live.number} {how}")

@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A data disk's write cache: after a crash, the host undoes writes that were not flushed.
+
+The kernel writes through, and logs the former data (uml-disk-undo.patch). The log is in memory, so
+after a failure of the host no old log can undo a flushed write.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO
+
+SECTOR = 512
+SUPERBLOCK_END = 4096
+"""No write below is torn: the kernel refuses an ext4 with half a superblock."""
+_USED = struct.Struct("=Q")
+_ENTRY = struct.Struct("=QQ")
+
+
+def _list_writes(log: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the offset and the former data of each write, which has a page at most."""
+    at = _USED.size
+    end = at + _USED.unpack_from(log)[0] if log else 0
+    while at < end:
+        offset, length = _ENTRY.unpack_from(log, at)
+        at += _ENTRY.size + length
+        yield offset, log[at - length : at]
+
+
+def _count_kept(chance: random.Random, offset: int, length: int) -> int:
+    """Return how many bytes of a write have reached the medium: none, all, or some sectors."""
+    torn = chance.randrange(0, length, SECTOR) if offset >= SUPERBLOCK_END else 0
+    return chance.choice((0, length, torn))
+
+
+def plan_undo(log: bytes, seed: int | None) -> dict[int, bytes]:
+    """Return the sectors that get former data back, by offset. Without a seed, all do."""
+    chance, undone = random.Random(seed), dict[int, bytes]()
+    for offset, former in _list_writes(log):
+        kept = 0 if seed is None else _count_kept(chance, offset, len(former))
+        for at in range(0, len(former), SECTOR):
+            if at < kept:
+                undone.pop(offset + at, None)
+            else:
+                undone.setdefault(offset + at, former[at : at + SECTOR])
+    return undone
+
+
+def lose_cache(log: IO[bytes], disk: Path, seed: int | None) -> None:
+    """Give a disk whose kernel has ended the contents that it has after a power failure."""
+    if undone := plan_undo(log.read(), seed):
+        with disk.open("r+b") as file:
+            for offset, sector in undone.items():
+                os.pwrite(file.fileno(), sector, offset)

@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Reading the nodes' feeds: any node's for a single system image, each one's for machines."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+from collections.abc import Callable, Mapping
+
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.common.samples import EVERY_S, NodeSample, Sample, Service
+from ssi.common.wire import Message
+from ssi.monitor.access import Access
+
+FEED = ("/usr/lib/ssi/command", "api-feed")
+
+SILENT_S = 4 * EVERY_S
+"""After so long without a line, a feed is given up."""
+
+AGAIN_S = 1.0
+
+
+async def read_feed(
+    access: Access, kind: str, take: Callable[[Message], None], turn: int = 0
+) -> None:
+    """Give each line of a feed to `take`; raises SsiError, TimeoutError."""
+    rest = b""
+
+    def on_output(data: bytes) -> None:
+        nonlocal rest
+        *lines, rest = (rest + data).split(b"\n")
+        for line in lines:
+            take(wire.decode(line))
+        silence.reschedule(asyncio.get_running_loop().time() + SILENT_S)
+
+    async with asyncio.timeout(SILENT_S) as silence:
+        await access.run([*FEED, kind], on_output, turn=turn)
+
+
+def join_samples(samples: Mapping[int, Sample]) -> Sample:
+    """Return one sample of separate machines, which have no view and no init node."""
+    ordered = [samples[node] for node in sorted(samples)]
+    services: dict[tuple[str, str], Service] = {}
+    for one in (one for sample in ordered for one in sample.services):
+        others = services[one.name, one.state].nodes if (one.name, one.state) in services else ()
+        services[one.name, one.state] = dataclasses.replace(one, nodes=[*others, *one.nodes])
+    return Sample(
+        nodes=[node for sample in ordered for node in sample.nodes],
+        processes=[process for sample in ordered for process in sample.processes],
+        services=[*services.values()],
+    )
+
+
+async def follow_machines(access: Access, take: Callable[[Sample], None]) -> None:
+    """Give `take` the joint sample from time to time, while there are separate machines."""
+    samples: dict[int, Sample] = {}
+    readers: dict[int, asyncio.Task[None]] = {}
+
+    async def read(node: int, machine: Access) -> None:
+        def note(line: Message) -> None:
+            samples[node] = wire.get(line, "sample", Sample)
+
+        with contextlib.suppress(SsiError, TimeoutError):  # the host's facts give the reason
+            await read_feed(machine, "samples", note)
+        samples[node] = Sample(nodes=[NodeSample(node, "DOWN")])
+
+    try:
+        while (machines := await access.list_machines()) is not None:
+            for node, machine in machines.items():
+                if node not in readers or readers[node].done():
+                    readers[node] = asyncio.create_task(read(node, machine))
+            await asyncio.sleep(AGAIN_S)
+            take(join_samples(samples))
+    finally:
+        for reader in readers.values():
+            reader.cancel()

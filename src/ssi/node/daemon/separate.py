@@ -1,0 +1,164 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The daemon of a separate machine: commands, services, faults and the monitors' feed.
+
+No part of the single image starts: no corosync, DLM, porter, system call filter or FUSE mount.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import logging
+import os
+import socket
+import time
+from functools import partial
+
+from ssi.common.errors import SsiError
+from ssi.common.hostmessages import ConsoleSize, Going, Hello, Key, PhaseReached, Trouble
+from ssi.node.base import health, heap, watchdog
+from ssi.node.base.hostline import HostLine, open_raw, wrap_line
+from ssi.node.base.libc import LIBC
+from ssi.node.base.logs import NodeLog
+from ssi.node.base.pids import claim_range
+from ssi.node.base.power import power_off
+from ssi.node.base.settings import BOOT_ID, Settings
+from ssi.node.base.smallfiles import write_bytes
+from ssi.node.cluster.alone import LoneCluster
+from ssi.node.cluster.clocks import Clocks
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.members import Members
+from ssi.node.daemon.applets.command import HANDLERS, Invocation, serve_applets
+from ssi.node.daemon.boot import STARTS
+from ssi.node.daemon.leave import end_userland
+from ssi.node.migration.space import ProcessSpace
+from ssi.node.process.supervision import ServiceSupervisor
+from ssi.node.services.drain.ended import Endings
+from ssi.node.services.feed.feed import Feed
+from ssi.node.services.init.services import InitServices
+from ssi.node.services.init.shutdown import ShutdownDriver
+from ssi.node.services.leveller.service import Leveller
+from ssi.node.services.sysctl import apply_settings
+from ssi.node.services.testbed.equipment import add_swap, equip_separate
+from ssi.node.services.testbed.service import TestBed
+from ssi.node.userland import root
+from ssi.node.userland.command import forget_orphans
+from ssi.node.userland.commands import Commands
+from ssi.node.userland.launcher import Launcher, check_program
+from ssi.node.userland.local import LocalRequest, LocalServer, Output
+from ssi.node.userland.logs import kernellog
+from ssi.node.userland.logs.hostlog import HostLog
+from ssi.node.userland.stdio import resize_console
+from ssi.node.userland.streamline import StreamLine
+
+logger = logging.getLogger(__name__)
+
+APPLETS = {
+    "clusternode_num",
+    "halt",
+    "journalctl",
+    "poweroff",
+    "reboot",
+    "runlevel",
+    "servicenodes",
+    "shutdown",
+    "systemctl",
+    "telinit",
+}
+REAL_PROGRAM = 100
+"""After this status, /usr/local/bin/mount runs the distribution's program."""
+
+_PR_SET_MM, _ARG_START, _ARG_END = 35, 8, 9
+_NAME = ctypes.create_string_buffer(b"ssid")
+
+
+def _rename() -> None:
+    """Keep a test's `pkill python` from this process, which the kernel's own /proc shows."""
+    write_bytes("/proc/self/comm", _NAME.value)
+    for field, offset in (_ARG_START, 0), (_ARG_END, len(_NAME)):
+        arguments = field, ctypes.addressof(_NAME) + offset, 0, 0
+        LIBC.prctl(_PR_SET_MM, *map(ctypes.c_ulong, arguments))
+
+
+async def _decline(request: LocalRequest, _: Output) -> int:
+    if request.name in {"mount", "umount"}:
+        return REAL_PROGRAM
+    raise SsiError("this is a separate machine, and the command needs a single system image")
+
+
+async def _boot(
+    settings: Settings, cluster: Cluster, launcher: Launcher, group: asyncio.TaskGroup
+) -> None:
+    await cluster.join()
+    claim_range(settings.node)
+    await equip_separate(settings)
+    check_program()
+    kernellog.quiet_console()
+    group.create_task(launcher.run())
+    await launcher.wait_connected()
+    await apply_settings(root.run)
+    for step in cluster.before_up:
+        await step()
+    await cluster.rise()
+    STARTS.unlink(missing_ok=True)
+
+
+async def _leave(host: HostLine, init: InitServices, how: str) -> None:
+    await init.close()
+    host.send(Going(how))
+    await end_userland()
+    await asyncio.to_thread(os.sync)
+    power_off()
+
+
+async def run(
+    settings: Settings, log: NodeLog, corosync_fd: int, listener: socket.socket, *, restarted: bool
+) -> None:
+    """Run the machine until it is switched off."""
+    _rename()
+    host = HostLine(await wrap_line(open_raw(settings.line)))
+    boot_id = BOOT_ID.read_text().strip()
+    host.send(Hello(settings.node, restarted, boot_id))
+    log.open([HostLog(host)])
+    async with health.logging_end(host), asyncio.TaskGroup() as group:
+        members = Members(settings.node, host, corosync_fd)
+        cluster = LoneCluster(settings.node, boot_id, members, host)
+        launcher = Launcher(0)
+        Commands(StreamLine(settings.streams, host), launcher, group)
+        host.on(ConsoleSize, partial(resize_console, settings.console))
+        ics = Ics(settings.node, settings.cluster, boot_id)
+        ics.open_loopback(group)
+        host.on(Key, lambda message: ics.set_key(message.key))
+        cluster.on_change.append(lambda _, now: ics.set_members(now.view))
+        # The services look processes up in this space, which is never opened, and stays empty.
+        space = ProcessSpace(settings, cluster, ics, launcher)
+        supervisor = ServiceSupervisor(cluster, space.rpc, space.locator, launcher, ics)
+        init = InitServices(cluster, supervisor, settings.console, ics)
+        local = LocalServer(listener, prepare=cluster.wait_known)
+        parts = Leveller(cluster, ics, space), supervisor, Endings(ics, space.rpc), members
+        serve_applets(local, partial(Invocation, settings, cluster, ics, space, *parts))
+        for name in HANDLERS.keys() - APPLETS:
+            local.serve(name, _decline)
+        testbed = TestBed(settings.data, host, cluster, Clocks(cluster, ics, is_virtual=True))
+        Feed(settings.interface, cluster, ics, space, local)
+        for service in (
+            kernellog.follow(log, at_end=restarted),
+            health.beat(host),
+            watchdog.watch(host, log),
+            host.listen(),
+            local.run(),
+            heap.trim(),
+            ShutdownDriver(cluster, init.engine, host, partial(_leave, host, init)).run(),
+        ):
+            group.create_task(service)
+        await ics.wait_key()  # the faults of this boot come before the key
+        try:
+            await _boot(settings, cluster, launcher, group)
+        except SsiError as error:
+            logger.exception("boot")
+            host.send(Trouble(str(error)))
+            return
+        host.send(PhaseReached("ready", round(time.monotonic(), 2)))
+        for service in forget_orphans(launcher), add_swap(settings.swap), testbed.start(init.run):
+            group.create_task(service)

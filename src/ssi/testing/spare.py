@@ -1,0 +1,57 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The next test's machines, which boot while a test runs."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from ssi.common.errors import SsiError
+from ssi.host.cluster.spec import ClusterSpec
+from ssi.host.paths import name_directories, using_directories
+from ssi.testing.cluster import Cluster
+
+
+def _describe(options: Mapping[str, Any]) -> object:
+    """Return all that shapes a new cluster, and that a test or a fixture may change."""
+    from ssi.host.project import NAME, read_project  # noqa: PLC0415 - each pytest loads this file
+
+    file = Path(options.get("file") or NAME)
+    return dict(options), name_directories(), Path.cwd(), file.exists() and read_project(file)
+
+
+def may_boot_twice(cluster: Cluster) -> bool:
+    """Return whether a second cluster like this one is cheap, and cannot touch the first."""
+    if not cluster.is_separate:
+        return False
+    spec = ClusterSpec.from_json((cluster.directory / "cluster.json").read_text())
+    return not spec.publish and not spec.volumes
+
+
+class Spare:
+    """A new cluster, which no test has seen. It starts in a thread."""
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._described = _describe(options)
+        self.cluster = Cluster(**options)
+        pool = ThreadPoolExecutor(1)
+        self._starting = pool.submit(self._start, name_directories())
+        pool.shutdown(wait=False)
+
+    def _start(self, directories: Mapping[str, str]) -> None:
+        with using_directories(directories):
+            self.cluster.__enter__()
+
+    def take(self, options: Mapping[str, Any] | None) -> Cluster | None:
+        """Return the running cluster if it is what `options` would give now; else discard it."""
+        if self._starting.exception():
+            return None  # the test's own start reports the error
+        with contextlib.suppress(SsiError):
+            is_whole = len(self.cluster.status()) == len(self.cluster.nodes)
+            if is_whole and options is not None and _describe(options) == self._described:
+                return self.cluster
+        self.cluster.__exit__(None, None, None)
+        return None

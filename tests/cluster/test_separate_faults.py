@@ -1,0 +1,219 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Each fault has its effect on separate machines, finds a bug, or says why it cannot."""
+
+import itertools
+import time
+
+import pytest
+
+from ssi.testing import CommandFailed, FaultWarning, SsiError
+from ssi.testing.schedule import KINDS, plan_steps
+from support.clusters import started
+
+FILL = """
+import os, sqlite3, sys
+rows = sqlite3.connect(sys.argv[1], isolation_level=None)
+rows.execute("create table rows (number, text unique)")
+add = "insert into rows values (?, hex(randomblob(200)))"
+rows.execute("begin")
+rows.executemany(add, [[0]] * 500)
+rows.execute("commit")
+os.sync()
+rows.execute(f"pragma synchronous = {sys.argv[2]}")
+for number in range(1, 10**6):
+    rows.execute(add, [number])
+    print(number, flush=True)
+"""
+CHECK = """
+import sqlite3, sys
+rows = sqlite3.connect(sys.argv[1])
+try:
+    print(*rows.execute("pragma integrity_check").fetchone())
+    print(*rows.execute("select max(number) from rows").fetchone())
+except sqlite3.DatabaseError as error:
+    print(error)
+"""
+RECEIVE = """
+import socket
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("", 7000))
+print("ready", flush=True)
+while True:
+    print(server.recv(9).decode(), flush=True)
+"""
+SEND = """
+import socket, time
+for number in range(50):
+    socket.socket(type=socket.SOCK_DGRAM).sendto(b"%d" % number, ("node2", 7000))
+    time.sleep(0.002)
+"""
+RATE = """
+import time
+def read():
+    pairs = ([time.clock_gettime(clock) for clock in (4, 1, 4)] for _ in range(9))  # 4 is raw
+    return min(pairs, key=lambda times: times[2] - times[0])
+before, _, after = read(), time.sleep(2), read()
+print((after[1] - before[1]) / (after[0] - before[0]))
+"""
+
+
+@pytest.fixture(scope="module")
+def machines(builder):
+    with started(builder, 2, "--separate", "--data=256M", "--wait") as cluster:
+        yield cluster
+
+
+def crash_sqlite(node, mode, seed):
+    """Return the result of the integrity check, and the last acknowledged row."""
+    path = f"/var/lib/{mode}{seed}.db"
+    with node.tearing_disk(seed):
+        writer = node.spawn("python3", "-c", FILL, path, mode)
+        writer.wait_for_output("^300$", timeout=200)
+        node.crash()
+    node.boot()
+    return node.run("python3", "-c", CHECK, path).stdout.split(), int(writer.stdout.split()[-1])
+
+
+def test_some_seed_damages_sqlite_without_syncs(machines):
+    assert any(crash_sqlite(machines.node(2), "OFF", seed)[0][0] != "ok" for seed in range(8))
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_no_seed_damages_sqlite_with_syncs(machines, seed):
+    (verdict, last), acknowledged = crash_sqlite(machines.node(2), "FULL", seed)
+    assert verdict == "ok"
+    # Only EXTRA syncs the removal of the last transaction's journal.
+    assert int(last) >= acknowledged - 1
+
+
+def overwrite_directly(node):
+    node.run("dd", "of=/data/f", "conv=fsync", input=b"o" * 2**18)
+    options = "bs=64k", "iflag=fullblock", "oflag=direct", "conv=notrunc"
+    node.run("dd", "of=/data/f", *options, input=b"n" * 2**18)
+    node.crash()
+    node.boot()
+    data = node.run("cat", "/data/f").stdout
+    return {data[at] + data[at + 4095] for at in range(0, 2**18, 4096)}
+
+
+def test_direct_writes_are_lost_or_torn(machines):
+    b = machines.node(2)
+    assert overwrite_directly(b) == {"oo"}
+    with b.tearing_disk(1):
+        assert overwrite_directly(b) == {"oo", "no", "nn"}
+
+
+def test_an_fdatasync_keeps_the_first_change_of_a_prepared_file(machines):
+    b = machines.node(2)
+    machines.wait_for_services()
+    b.run("sh", "-c", "sync; dd of=/etc/debian_version conv=notrunc,fdatasync", input="X")
+    b.crash()
+    b.boot()
+    assert b.run("head", "-c1", "/etc/debian_version").stdout == "X"
+
+
+def test_a_corrupted_file_keeps_its_size_and_time(machines):
+    b = machines.node(2)
+    b.run("dd", "of=/etc/rows", "conv=fsync", input=bytes(5))
+    before = b.run("stat", "-c%y", "/etc/rows").stdout
+    b.corrupt("/etc/rows", 1, 2)
+    assert b.run("stat", "-c%y", "/etc/rows").stdout == before
+    with pytest.raises(SsiError, match="has only 5 bytes"):
+        b.corrupt("/etc/rows", 5)
+    b.crash()
+    b.boot()
+    assert b.run("cat", "/etc/rows", text=False).stdout == b"\0\xff\xff\0\0"
+
+
+def test_sqlite_returns_a_corrupted_value_without_an_error(machines):
+    a, run = machines.node(1), "import sqlite3; rows = sqlite3.connect('money.db'); "
+    a.run("python3", "-c", run + "rows.execute('create table money as select 100')")
+    a.corrupt("money.db", 8191)
+    assert (
+        a.run("python3", "-c", run + "print(*rows.execute('select * from money'))").stdout
+        == "(-101,)\n"
+    )
+
+
+def receive(machines, count):
+    a, b = machines.nodes
+    server = b.spawn("python3", "-c", RECEIVE)
+    server.wait_for_output("ready")
+    a.run("python3", "-c", SEND)
+    server.wait_for_output(rf"(^\d+\n){{{count}}}")
+    server.kill()
+    server.wait()
+    return [*map(int, server.stdout.split()[1:])]
+
+
+def test_a_receiver_that_trusts_udp_gets_a_wrong_order_and_a_wrong_sum(machines):
+    assert receive(machines, 50) == [*range(50)]
+    with machines.reorder(percent=50):
+        assert (got := receive(machines, 50)) != sorted(got) == [*range(50)]
+    with machines.duplicate(*machines.nodes, percent=100):
+        assert receive(machines, 100) == sorted(2 * [*range(50)])
+
+
+def test_a_lease_outlasts_its_grant_on_a_slow_clock(machines):
+    a = machines.node(1)
+    with a.drifting(-10):
+        began = time.monotonic()
+        a.run("sleep", 9)
+        assert time.monotonic() - began >= 9.99
+        assert float(a.run("python3", "-c", RATE).stdout) == pytest.approx(0.9, abs=0.002)
+    assert float(a.run("python3", "-c", RATE).stdout) == pytest.approx(1, abs=0.002)
+
+
+def test_faults_hold_across_a_boot(machines):
+    b = machines.node(2)
+    with b.skewed(86400), b.paused():
+        b.crash()
+        b.boot()
+        assert int(b.run("date", "+%s").stdout) > time.time() + 86000
+        assert b.run("sh", "-c", "sleep 3; pgrep agetty", check=False).returncode == 1
+    b.wait_until("pgrep", "agetty")
+    with b.failing_disk():
+        for _ in range(2):
+            with pytest.raises(CommandFailed, match=r"Input/output error|Read-only"):
+                b.run("dd", "of=/var/lib/g", "conv=fsync", input="x")
+            b.crash()
+            b.boot()
+        b.crash()
+    b.boot()
+    b.run("dd", "of=/var/lib/g", "conv=fsync", input="x")
+    assert machines.ssi("fault") == "no faults\n"
+
+
+def test_a_fault_without_effect_names_the_cause(machines):
+    a, b = machines.nodes
+    for fault, cause in (
+        (machines.partition([a, b]), "all nodes are in one group"),
+        (machines.partition([9]), "node 9 has never run"),
+        (machines.cut(a, b), "has hit no packet"),
+        (a.slow_disk(0.0004), "rounds to zero"),
+        (a.tearing_disk(1), "node1 has not crashed"),
+    ):
+        with pytest.warns(FaultWarning, match=cause) as seen, fault:
+            pass
+        assert [one.filename for one in seen] == [__file__]
+    with machines.delay(seconds=0.01), pytest.warns(FaultWarning), machines.cut(b, a):
+        receive(machines, 50)
+    a.run("sh", "-c", "sync; sync")
+    with pytest.warns(FaultWarning, match="hit no request"), a.slow_disk(1):
+        pass
+
+
+def test_a_failure_has_the_seed_and_the_timeline(machines):
+    def fail():
+        with machines.random_faults(7, seconds=0.2) as schedule:
+            schedule.wait(len(KINDS))
+            raise KeyError
+
+    with pytest.raises(KeyError) as raised:
+        fail()
+    head, *lines = raised.value.__notes__[0].splitlines()
+    assert "SSI_SEED=7" in head
+    for at, step in enumerate(itertools.islice(plan_steps(7, [1, 2], KINDS, 0.2), len(KINDS))):
+        assert " ".join(step.words) in lines[at]
+    assert [*machines.status()] == [1, 2]
+    assert machines.ssi("fault") == "no faults\n"
