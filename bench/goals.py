@@ -83,7 +83,11 @@ _BENCHES = [
     Bench("start", [Goal("`ssi start 3`, until the login prompts", most=2.5)], "--nodes 3"),
     Bench(
         "testbed",
-        [Goal("from `pytest` to the first command on 3 nodes", most=1.2)],
+        [
+            Goal("from `pytest` to the first command on 3 nodes", most=1.2),
+            Goal("a second test's 3 separate machines, after a test of 5 s", most=0.5),
+            Goal("a second test's 3 separate machines, after an empty test", most=0.5),
+        ],
         "--starts 5 --builds 0",
     ),
     Bench(

@@ -32,8 +32,8 @@ class Ourselves(Person):
 
     @property
     def environment(self) -> dict[str, str]:
-        """The bench's environment, with this checkout's `ssi`."""
-        return {**os.environ, "PATH": f"{TOP}/bin:{os.environ['PATH']}"}
+        """The bench's environment, with this checkout's `ssi`. Nodes flush as if kept."""
+        return {"SSI_FLUSH": "1", **os.environ, "PATH": f"{TOP}/bin:{os.environ['PATH']}"}
 
 
 def find_images() -> Images:

@@ -26,17 +26,48 @@ def test_first_command(ssi_cluster):
     ssi_cluster.nodes[2].run("hello")
     pathlib.Path("done").write_text(str(time.monotonic()))
 """
+SEPARATE = """
+import pathlib, time, pytest
+
+pytestmark = pytest.mark.ssi(separate=True)
+
+def test_first(ssi_cluster):
+    global ended
+    time.sleep({first_s})
+    ended = time.monotonic()
+
+def test_second(ssi_cluster):
+    for node in ssi_cluster.nodes:
+        node.run("hello")
+    pathlib.Path("waited").write_text(str(time.monotonic() - ended))
+"""
+SECOND_TESTS = {
+    "a second test's 3 separate machines, after a test of 5 s": 5,
+    "a second test's 3 separate machines, after an empty test": 0,
+}
 BEAT = "import select\nwhile not select.select([0], [], [], 0.01)[0]: print(flush=True)"
 WAYS = {"one node": ("bash", "make -j1 all"), "two nodes": ("bash-ll", "make -j2 all")}
 
 
-def time_pytest(project: Path) -> float:
-    """Return the seconds from the start of pytest to the end of the test's first command."""
+def run_pytest(project: Path, text: str) -> None:
+    """Run the tests in `text`."""
+    (project / "test_start.py").write_text(text)
     # The plugins of ssi's own tests are no part of the cost.
     variables = {"PYTHONPATH": str(TOP / "src"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     argv = sys.executable, "-m", "pytest", "-qq", "-p", "ssi.testing.plugin"
-    began = time.monotonic()
     subprocess.run(argv, cwd=project, env=os.environ | variables, stdout=sys.stderr, check=True)
+
+
+def time_second_test(project: Path, first_s: float) -> float:
+    """Return the seconds from a test's last line until the next has run a command on each node."""
+    run_pytest(project, SEPARATE.format(first_s=first_s))
+    return float((project / "waited").read_text())
+
+
+def time_pytest(project: Path) -> float:
+    """Return the seconds from the start of pytest to the end of the test's first command."""
+    began = time.monotonic()
+    run_pytest(project, TEST)
     return float((project / "done").read_text()) - began
 
 
@@ -62,10 +93,12 @@ def time_cp(cluster: Cluster) -> float:
 def measure_starts(project: Path, rounds: int) -> None:
     """Report a test's start and a snapshot's pause."""
     (project / "ssi.toml").write_text('nodes = 3\npackages = ["hello"]\n')
-    (project / "test_start.py").write_text(TEST)
     time_pytest(project)  # prepares the root
     tests, starts, pauses, copies = [], [], [], []
+    seconds: dict[str, list[float]] = {name: [] for name in SECOND_TESTS}
     for _ in count_rounds(rounds):
+        for name, first_s in SECOND_TESTS.items():
+            seconds[name].append(time_second_test(project, first_s))
         os.sync()
         tests.append(time_pytest(project))
         os.sync()
@@ -78,6 +111,8 @@ def measure_starts(project: Path, rounds: int) -> None:
             pauses.append(time_pause(cluster))
             copies.append(time_cp(cluster))
     report("from `pytest` to the first command on 3 nodes", "s", tests, "`ssi start 3`", starts)
+    for name, waits in seconds.items():
+        report(name, "s", waits, "`ssi start 3`", starts)
     if pauses:
         report("a snapshot's pause, 3 nodes", "s", pauses, "`cp` of the root", copies)
 
