@@ -8,6 +8,7 @@ import tracemalloc
 import pytest
 
 from ssi.common.errors import SsiError
+from ssi.host.cluster.spec import ClusterPlace, ClusterSpec, choose_kept
 from ssi.host.paths import TOP
 from ssi.host.project import read_project
 
@@ -89,3 +90,13 @@ def test_a_huge_file_is_refused(file):
     os.truncate(file, 100 << 20)
     with pytest.raises(SsiError, match="more than 32 MiB"):
         read_project(file)
+
+
+def test_a_command_in_a_project_means_its_cluster(file, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(file.parent / "state"))
+    monkeypatch.chdir(file.parent)
+    for number, project in (10001, ""), (10002, str(file)):
+        (place := ClusterPlace(number)).state.mkdir(parents=True)
+        spec = ClusterSpec(number, file, file, "", 160, 64, 2000, project=project)
+        place.spec.write_text(spec.to_json())
+    assert choose_kept(None).id == 10002

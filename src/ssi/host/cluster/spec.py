@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
 import os
@@ -254,11 +255,23 @@ def require_kept(place: ClusterPlace) -> ClusterPlace:
     return place
 
 
+def _prefer_project(places: list[ClusterPlace]) -> list[ClusterPlace]:
+    """Return the clusters of the working directory's project, if it has any; else all."""
+
+    def is_here(spec: ClusterSpec | None) -> bool:
+        return bool(spec and not spec.owner and Path(spec.project).parent == Path.cwd())
+
+    with contextlib.suppress(FileNotFoundError):  # the working directory is deleted
+        if len(places) > 1:
+            return [place for place in places if is_here(place.read_spec())] or places
+    return places
+
+
 def choose_running(cluster: int | None) -> ClusterPlace:
     """Return the given cluster, else the only running cluster."""
     if cluster is not None:
         return require_running(ClusterPlace(cluster))
-    running = list_running()
+    running = _prefer_project(list_running())
     if not running:
         raise SsiError("no cluster is running", hint="start one with `ssi start`")
     if len(running) > 1:
@@ -273,7 +286,7 @@ def choose_kept(cluster: int | None) -> ClusterPlace:
         return require_kept(ClusterPlace(cluster))
     if list_running():
         return choose_running(None)
-    kept = [place for place in list_kept() if place.spec.exists()]
+    kept = _prefer_project([place for place in list_kept() if place.spec.exists()])
     if not kept:
         raise SsiError("no cluster is running, or kept", hint="start one with `ssi start`")
     if len(kept) > 1:
