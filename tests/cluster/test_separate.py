@@ -76,6 +76,7 @@ def test_files_ipc_and_processes_are_each_machines_own(machines):
         .isdigit()
     )
     assert (machines.directory / "root.img").is_symlink()
+    assert machines.ssi("ps").count("agetty") == 2
     assert machines.ssi("exec", "all", "hostname") == "node1\nnode2\n"
     job = b.spawn("sh", "-c", "echo $$; exec sleep 1000")
     machines.ssi("kill", job.wait_for_output(r"\d+")[0])
@@ -121,6 +122,7 @@ def test_a_machine_has_its_own_services_and_reboots_alone(machines):
     b.run("tee", "/etc/systemd/system/mine.service", input=UNIT)
     b.run("systemctl", "enable", "--now", "mine")
     assert not works(a, "systemctl", "is-active", "mine")
+    b.wait_until("sh", "-c", "journalctl -u mine | grep 42042")
     first, second = read_boot(a), read_boot(b)
     b.spawn("reboot")
     wait_until(lambda: read_boot(b) not in {None, second})

@@ -42,6 +42,8 @@ def test_services_graphs_and_faults(trio: Cluster) -> None:
     server = trio.node(2).spawn("nc", "-l", 7000)
     with showing(trio, "top") as top, trio.cut(*trio.nodes[:2]):
         top.see(r"root \d\.\dG free\ntest network: 1→2: drop 100%")
+        top.see(r"host +fault +test network: 1→2")
+        assert trio.try_run(1, "ping", "-c1", "-W1", trio.node(2).address).status
         top.type("v")
         top.see(r"^nc -l 7000 +no service +2 +7000/tcp\nssh.service +active +1-3 +22/tcp")
         top.type("g")

@@ -210,6 +210,7 @@ def test_console_faults_logs_and_timeline(trio: Cluster, page: Page) -> None:
     assert ping_ms() >= 100
     press(page, "Heal")
     wait_until(lambda: ping_ms() < 100, "the network is healed")
+    page.once("dialog", lambda question: question.accept())
     press(page, "Cut off node1")
     expect_terminal(page, "node1 has ended")
     expect(page.locator("#summary")).to_contain_text("2 nodes up")
@@ -270,6 +271,22 @@ def test_a_page_that_sleeps_costs_nothing_and_misses_nothing(trio: Cluster, page
     page.evaluate(HIDE, False)
     expect(card(page, 3)).to_contain_text(pid)
     expect(page.locator("#news")).to_contain_text(f"({pid}) moved")
+
+
+def test_a_node_is_drained_and_uncordoned(trio: Cluster, page: Page) -> None:
+    page.on("dialog", lambda dialog: dialog.accept())
+    page.get_by_role("button", name="Drain node3").click()
+    expect(page.get_by_text("node3 is drained.")).to_be_visible()
+    assert "Cordon" in trio.run(1, "cluster", "-V", "3")
+    page.get_by_role("button", name="Uncordon node3").click()
+    wait_until(lambda: "Cordon" not in trio.run(1, "cluster", "-V", "3"))
+
+
+def test_a_fault_is_an_event(trio: Cluster, page: Page) -> None:
+    page.get_by_role("tab", name="Timeline").click()
+    with trio.node(2).skewed(5):
+        expect(page.locator("#events")).to_contain_text("node2: clock +5s")
+    expect(page.locator("#events")).to_contain_text("end of node2: clock +5s")
 
 
 def test_a_slow_host_and_the_end_of_the_cluster(trio: Cluster, page: Page) -> None:

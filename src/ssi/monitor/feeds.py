@@ -53,6 +53,11 @@ def join_samples(samples: Mapping[int, Sample]) -> Sample:
     )
 
 
+async def _list_machines(access: Access) -> Mapping[int, Access] | None:
+    async with asyncio.timeout(SILENT_S):
+        return await access.list_machines()
+
+
 async def follow_machines(access: Access, take: Callable[[Sample], None]) -> None:
     """Give `take` the joint sample from time to time, while there are separate machines."""
     samples: dict[int, Sample] = {}
@@ -67,7 +72,7 @@ async def follow_machines(access: Access, take: Callable[[Sample], None]) -> Non
         samples[node] = Sample(nodes=[NodeSample(node, "DOWN")])
 
     try:
-        while (machines := await access.list_machines()) is not None:
+        while (machines := await _list_machines(access)) is not None:
             for node, machine in machines.items():
                 if node not in readers or readers[node].done():
                     readers[node] = asyncio.create_task(read(node, machine))

@@ -55,6 +55,7 @@ from ssi.node.userland.streamline import StreamLine
 logger = logging.getLogger(__name__)
 
 APPLETS = {
+    "api-processes",
     "clusternode_num",
     "halt",
     "journalctl",

@@ -39,6 +39,8 @@ function press({ verb, open }, node) {
   const isLast = picture.nodes.every((row) => row.node === node || row.state === "down");
   const loss = isLast ? "It is the last node, so the cluster ends." : "Its processes and unsynced writes are lost.";
   if (verb === "crash" && !confirm(`Crash node${node}? ${loss}`)) return null;
+  const isFatal = verb === "cut" && picture.networks.interconnect;
+  if (isFatal && !confirm(`Cut off node${node}? The smaller side of the split is killed.`)) return null;
   if (verb === "drain" && !confirm(`Drain node${node}? Its services restart on other nodes.`)) return null;
   return act(verb, node);
 }

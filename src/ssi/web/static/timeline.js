@@ -56,7 +56,7 @@ function show() {
   events.forEach((event, at) => drawEvent(event, xOf(at), yOf));
   reconcile(byId("events"), "event", picture.events.toReversed(), (event) => `${event.kind}${event.number}`, (item, event) => {
     setText(item.querySelector("time"), new Date(event.time * 1000).toTimeString().slice(0, 8));
-    fill(item, { view: event.view ? `view ${event.view}` : event.kind, text: event.text });
+    fill(item, { view: event.view ? `view ${event.view}` : "host", text: event.text });
   });
 }
 
