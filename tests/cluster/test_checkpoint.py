@@ -324,7 +324,8 @@ def test_what_is_no_such_file(trio: Cluster) -> None:
     pid = trio.run(1, "sh", "-c", SLEEP).strip()
     trio.run(1, "checkpoint", "-k", pid, "/srv/good")
     trio.run(1, "sh", "-c", "cd /srv; head -c 100000 good >short; cp good long; echo x >>long")
-    for name, at in (("head", 30), ("signature", 4000), ("image", -5)):
+    header = int(trio.run(1, "sh", "-c", "head -n2 /srv/good | wc -c"))
+    for name, at in (("head", 30), ("signature", header + 9), ("image", -5)):
         trio.run(1, "cp", "/srv/good", f"/srv/{name}")
         trio.python(1, SPOIL, f"/srv/{name}", str(at))
     reasons = {
