@@ -147,6 +147,15 @@ def test_a_command_has_a_user_and_binary_output(machines):
         a.run("true", user="nemo")
 
 
+def test_a_report_has_the_logs_since_the_first_boot(machines):
+    a = machines.node(1)
+    sh(a, "cd /var/log; echo early >a.log; touch -r /etc/hostname a.log")
+    sh(a, "cd /var/log; echo prepared >b.log; touch -d yesterday b.log")
+    logs = machines.report()["logs"]
+    assert "/var/log/a.log <==\n    early" in logs
+    assert "/b.log" not in logs
+
+
 def test_a_monitor_shows_all_machines_and_the_faults(machines):
     job = machines.node(2).spawn("sleep", 4321)
 

@@ -7,5 +7,8 @@ export PATH="$1"
 echo "==> syslog <=="
 grep -av syslogd /var/log/cluster/syslog | tail -n 20
 [ -z "$2" ] || busybox find /var/log -path /var/log/cluster -prune -o -type f -size +0 \
-	-newer /etc/hostname -name '*.log' ! -name dpkg.log ! -name alternatives.log ! -path '*/apt/*' \
-	-exec ls -t {} + | head -n 8 | while read -r log; do tail -v -n 15 "$log"; done
+	-name '*.log' ! -name dpkg.log ! -name alternatives.log ! -path '*/apt/*' \
+	-exec ls -t {} + | head -n 8 | while read -r log; do
+	# busybox compares whole seconds, and a quick test writes in the second of the boot.
+	[ -n "$(find /etc/hostname -newer "$log")" ] || tail -v -n 15 "$log"
+done
