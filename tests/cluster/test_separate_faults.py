@@ -203,6 +203,17 @@ def test_a_fault_without_effect_names_the_cause(machines):
         pass
 
 
+@pytest.mark.filterwarnings("error")
+def test_a_disk_fault_that_has_hit_does_not_warn(machines):
+    b, write = machines.node(2), ("dd", "of=/data/hit", "conv=fsync")
+    with b.slow_disk(0.01):
+        b.run(*write, input="x")
+    with b.failing_disk(), pytest.raises(CommandFailed):
+        b.run(*write, input="x")
+    b.crash()
+    b.boot()
+
+
 def test_a_failure_has_the_seed_and_the_timeline(machines):
     def fail():
         with machines.random_faults(7, seconds=0.2) as schedule:

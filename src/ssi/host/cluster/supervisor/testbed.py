@@ -190,8 +190,9 @@ class TestBedServer:
             return None
         if alone.network != Faults() and not switch.followers:
             return await switch.count_frames(alone.network)
-        if isinstance(given.change, SpoilDisk) and any(alone.render()) and given.live:
-            with contextlib.suppress(SsiError, ValueError):  # the node has crashed
+        # A failing disk's requests do not appear in the kernel's statistics.
+        if isinstance(given.change, SpoilDisk) and given.change.delay_ms and given.live:
+            with contextlib.suppress(SsiError):  # the node has crashed
                 return int(await self._order(given.live, CountRequests, TASKS_S))
         return None
 
@@ -215,6 +216,8 @@ class TestBedServer:
         new = [_Given(request.block, change, self._check(change)) for change in request.changes]
         for one in new:
             one.hits = await self._count_hits(one)
+            if one.live and one.live.member.is_gone:
+                raise NodeLost(f"node{one.live.number} was lost during the request")
             given = [] if isinstance(one.change, Heal) and not request.block else [*given, one]
         self._given = given  # a node that boots meanwhile gets the new faults
         try:

@@ -71,8 +71,11 @@ class TestBed:
             self._tasks.spawn(self._inject(order))
 
     async def _catch_up(self) -> None:
+        """Carry out the early orders; a node must not come up without its faults."""
         while self._early:
-            await self._inject(self._early.pop(0))
+            await self._inject(order := self._early.pop(0))
+            if self._faults != order.faults:
+                raise SsiError("the node cannot get the faults of the test's open blocks")
         self._is_booting = False
 
     async def start(self, services: Callable[[], Awaitable[None]]) -> None:
