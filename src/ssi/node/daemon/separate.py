@@ -39,6 +39,7 @@ from ssi.node.services.feed.feed import Feed
 from ssi.node.services.init.services import InitServices
 from ssi.node.services.init.shutdown import ShutdownDriver
 from ssi.node.services.leveller.service import Leveller
+from ssi.node.services.mounts.commands import PLAIN
 from ssi.node.services.sysctl import apply_settings
 from ssi.node.services.testbed.equipment import add_swap, equip_separate
 from ssi.node.services.testbed.service import TestBed
@@ -67,8 +68,6 @@ APPLETS = {
     "systemctl",
     "telinit",
 }
-REAL_PROGRAM = 100
-"""After this status, /usr/local/bin/mount runs the distribution's program."""
 
 _PR_SET_MM, _ARG_START, _ARG_END = 35, 8, 9
 _NAME = ctypes.create_string_buffer(b"ssid")
@@ -84,7 +83,7 @@ def _rename() -> None:
 
 async def _decline(request: LocalRequest, _: Output) -> int:
     if request.name in {"mount", "umount"}:
-        return REAL_PROGRAM
+        return PLAIN
     raise SsiError("this is a separate machine, and the command needs a single system image")
 
 
