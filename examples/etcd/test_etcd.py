@@ -46,6 +46,19 @@ def test_random_faults(cluster: Cluster) -> None:
     assert not find_violations(clients.history)
 
 
+def test_a_failing_disk_and_a_power_failure(cluster: Cluster) -> None:
+    a, b, c = cluster.nodes
+    clients = Clients(cluster.nodes)
+    with clients.working():
+        pid = c.run("pgrep", "-x", "etcd").stdout.strip()
+        with c.failing_disk():
+            c.wait_until("test", "!", "-e", f"/proc/{pid}")
+            clients.wait_served(a, b)
+        cluster.crash(a, b, c)
+        cluster.boot(a, b, c)
+    assert not find_violations(clients.history)
+
+
 def test_the_same_check_catches_stale_reads(cluster: Cluster) -> None:
     a, b, c = cluster.nodes
     clients = Clients(cluster.nodes, serializable=True)
