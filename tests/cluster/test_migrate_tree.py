@@ -93,6 +93,43 @@ def test_a_busy_build_moves_in_mid_run(trio):
     job.finish(1)
 
 
+FULL_TERMINALS = f"""
+import contextlib, os, random, select, tty
+def read_all(fd):
+    data = b""
+    while select.select([fd], [], [], 0)[0]:
+        data += os.read(fd, 10000)
+    return data
+def fill(reader, writer, size):
+    sent = b""
+    for _ in range(3):
+        with contextlib.suppress(BlockingIOError):
+            while piece := os.urandom(size):
+                sent += piece[: os.write(writer, piece)]
+        select.select([reader], [], [], 0)
+    return sent
+unread = dict()
+for seed in 1, 20, 49, 158:  # all but the first leave buffers for more than a new terminal holds
+    ends = os.openpty()
+    tty.setraw(ends[1])
+    for reader, writer in ends, ends[::-1]:
+        os.set_blocking(writer, False)
+        chance = random.Random(seed)
+        for _ in range(4):
+            read_all(reader)
+            sizes = chance.sample([1, 200, 256, 500, 1000, 1792, 3000], 2)
+            unread[reader] = b"".join(fill(reader, writer, size) for size in sizes)
+os.system({AWAIT!r})
+print(sum(read_all(reader) == sent for reader, sent in unread.items()), "are whole")
+"""
+
+
+def test_full_terminals_lose_nothing(trio):
+    job = Job(trio, 2, shlex.join(["python3", "-c", FULL_TERMINALS]), "8 are whole\n")
+    job.run(1, f"checkpoint --tree {job.pid} saved && migrate --tree 3 {job.pid}")
+    job.finish(1)
+
+
 def test_a_refusal_names_the_outsider_and_the_object(trio):
     tmux = Tmux(trio, 2)
     terminal = tmux.run(2, "tmux -S socket display -p '#{pane_tty}'").strip()

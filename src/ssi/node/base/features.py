@@ -63,7 +63,7 @@ def _is_taken(fd: int, key: str, value: str) -> bool:
 def _list_functions() -> frozenset[str]:
     """Return the patches' functions; the read takes too long for ssid's loop."""
     text = Path("/proc/kallsyms").read_text()
-    return frozenset(re.findall(r" ((?:cuse_|file_hold_|gfs2_|prctl_|unix_re)\w+)", text))
+    return frozenset(re.findall(r" ((?:cuse_|file_hold_|gfs2_|prctl_|pty_set_|unix_re)\w+)", text))
 
 
 def _function(name: str) -> Callable[[], bool]:
@@ -103,6 +103,7 @@ SUBSTITUTES = Feature(
     "a command from another node may get another parent and session",
 )
 REBIND = Feature("rebind", _function("unix_rebind"), "a family with a Unix server cannot move")
+ROOM = Feature("room", _function("pty_set_room"), "a family with a full terminal cannot move")
 NAMES = Feature(
     "names",
     Path("/sys/module/kernel/parameters/lineage_names").exists,
@@ -129,6 +130,7 @@ ALL = (
     FIFOS,
     Feature("sockets", _function("cuse_socket_find"), "another node's Unix socket refuses"),
     REBIND,
+    ROOM,
     GATES,
     LOCALHOST,
     NAMES,

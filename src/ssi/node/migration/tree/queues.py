@@ -8,15 +8,19 @@ import errno
 import fcntl
 import os
 import select
+import sys
 import termios
 from collections.abc import Iterator
 
 from ssi.common.wire import Record
+from ssi.node.base import features
 
 _ROOM = 4095
 """Of the line discipline; further bytes wait in the terminal's buffers."""
-_PIECES = 1792, 256
-"""The writes that fill the kernel's largest buffers and its smallest without a gap."""
+_SURE = 2048
+"""With fewer bytes to read, no further ones wait, and all fit back on any kernel."""
+_TIOCSPTROOM = 0x54F0
+"""Of pty-room.patch."""
 _INPUT, _OUTPUT, _LOCAL, _KEYS = 0, 1, 3, 6
 """Places in the result of tcgetattr."""
 
@@ -54,8 +58,14 @@ def _plain(slave: int, *, has_lines: bool) -> Iterator[None]:
         termios.tcsetattr(slave, termios.TCSANOW, before)
 
 
+def _count_unread(fd: int) -> int:
+    return int.from_bytes(fcntl.ioctl(fd, termios.FIONREAD, bytes(4)), sys.byteorder)
+
+
 def take(master: int, slave: int) -> Queues:
     """Empty a terminal whose processes are frozen, and start its output; raises OSError."""
+    if max(map(_count_unread, (master, slave))) >= _SURE and not features.ROOM:
+        raise OSError(errno.ENOBUFS, "a terminal is full, and this kernel lacks the feature room")
     mode, typed = termios.tcgetattr(slave), b""
     for piece in _read_pieces(slave):
         ends = b"\n", mode[_KEYS][termios.VEOL]
@@ -71,20 +81,17 @@ def take(master: int, slave: int) -> Queues:
     return Queues(typed, written, is_stopped)
 
 
-def _write_pieces(fd: int, data: bytes, size: int) -> bytes:
-    """Write until the terminal is full; return the rest."""
-    with contextlib.suppress(BlockingIOError):
-        while data:
-            data = data[os.write(fd, data[:size]) :]
-    return data
-
-
-def _enlarge(reader: int, writer: int, count: int) -> None:
-    """Give an empty terminal spare small buffers, which the kernel hands out beyond its limit."""
-    if count > _ROOM:
-        for _ in range(2):  # the first round gets rid of a used large buffer
-            _write_pieces(writer, bytes(count), min(_PIECES))
-            list(_read_pieces(reader))
+@contextlib.contextmanager
+def _enlarged(master: int, count: int) -> Iterator[None]:
+    """Make room: how much a terminal holds depends on the buffers that it has used before."""
+    if not features.ROOM:
+        yield
+        return
+    fcntl.ioctl(master, _TIOCSPTROOM, 2 * count)
+    try:
+        yield
+    finally:
+        fcntl.ioctl(master, _TIOCSPTROOM, 0)
 
 
 def _fill(reader: int, writer: int, data: bytes) -> None:
@@ -92,19 +99,14 @@ def _fill(reader: int, writer: int, data: bytes) -> None:
     for byte in data[:_ROOM]:
         fcntl.ioctl(reader, termios.TIOCSTI, bytes([byte]))
     rest = data[_ROOM:]
-    for size in _PIECES:
-        rest = _write_pieces(writer, rest, size)
-    if rest:
-        raise OSError(errno.ENOBUFS, f"a terminal has no room for {len(rest)} unread bytes")
+    while rest:
+        rest = rest[os.write(writer, rest) :]
 
 
 def put(master: int, slave: int, queues: Queues) -> None:
     """Fill an empty terminal through descriptors that do not block; raises OSError."""
-    if queues.typed or queues.written:
-        with _plain(slave, has_lines=False):
-            _enlarge(master, slave, len(queues.written))
-            _enlarge(slave, master, len(queues.typed))
-        with _plain(slave, has_lines=True):
+    if count := max(len(queues.typed), len(queues.written)):
+        with _enlarged(master, count), _plain(slave, has_lines=True):
             _fill(master, slave, queues.written)
             _fill(slave, master, queues.typed)
     if queues.is_stopped:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import select
 import termios
@@ -11,7 +10,9 @@ import tty
 
 import pytest
 
-from ssi.node.migration.tree import terminals
+from ssi.node.base import features
+from ssi.node.migration.tree import queues, terminals
+from ssi.testing import wait_until
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="TIOCSTI needs root")
 
@@ -54,37 +55,12 @@ def test_unread_bytes_stay_and_are_copied(typed, is_raw):
     assert observe(copy, terminals.open_slave(copy)) == expected
 
 
-def fill(master, slave, size):
-    sent = b""
-    for _ in range(3):
-        with contextlib.suppress(BlockingIOError):
-            while piece := os.urandom(size):
-                sent += piece[: os.write(slave, piece)]
-        select.select([master], [], [], 0)
-    return sent
-
-
-def open_raw():
+@pytest.mark.skipif(bool(features.ROOM), reason="tests/cluster/test_migrate_tree.py has that case")
+def test_a_stock_kernel_leaves_a_full_terminal_untouched():
     master, slave = os.openpty()
     tty.setraw(slave)
-    os.set_blocking(slave, False)
-    return master, slave
-
-
-@pytest.mark.parametrize("size", [1, 7, 256, 500, 512, 1024, 1792, 2048, 3000])
-def test_a_full_terminal_loses_nothing(size):
-    master, slave = open_raw()
-    check_copy(master, slave, fill(master, slave, size))
-
-
-def test_a_terminal_that_holds_more_than_a_new_one_loses_nothing():
-    master, slave = open_raw()
-    fill(master, slave, 256)
-    read_all(master)  # the kernel keeps the small buffers
-    check_copy(master, slave, fill(master, slave, 1000) + fill(master, slave, 200))
-
-
-def check_copy(master, slave, sent):
-    copy = terminals.make(terminals.read(master))
+    os.write(slave, sent := os.urandom(8000))
+    wait_until(lambda: queues._count_unread(master) > 4000)
+    with pytest.raises(OSError, match="lacks the feature room"):
+        terminals.read(master)
     assert observe(master, slave)[-1] == sent
-    assert observe(copy, terminals.open_slave(copy))[-1] == sent
