@@ -21,6 +21,7 @@
  * - CRIU does not see the pages that other processes send (pagesource.h).
  * - CRIU puts a process together at addresses for which the pager has no pages (places.h).
  * - Calls in which a thread waits are begun anew, and end when they would have ended (waits.h).
+ * - A process that is about to stop keeps its other pending signals (stops.h).
  * - The threads of a dumped process do CRIU's work at CRIU's priority (priorities.h).
  * - The numbers of timers begin with 0, also for a process that comes home.
  * - This library also replaces libraries that CRIU has no use for here
@@ -66,6 +67,7 @@
 #include "places.h"
 #include "priorities.h"
 #include "proc.h"
+#include "stops.h"
 #include "traced.h"
 #include "tree.h"
 #include "unlinked.h"
@@ -920,46 +922,8 @@ int clock_gettime(clockid_t clock, struct timespec *now)
 
 /* -- calls that wait --------------------------------------------------------------------------- */
 
-static bool is_stopped(pid_t pid)
-{
-	siginfo_t info;
-
-	return !ptrace(PTRACE_GETSIGINFO, pid, NULL, &info) && info.si_code >> 8 == PTRACE_EVENT_STOP &&
-	       info.si_signo != SIGTRAP;
-}
-
-/* One thread of each process that a signal had stopped before the dump. */
-static pid_t *stopped;
-static size_t stopped_count;
-
-static bool was_stopped(pid_t thread)
-{
-	char path[LONGEST];
-
-	for (size_t i = 0; i < stopped_count; i++) {
-		(void)snprintf(path, sizeof(path), REAL_PROC "/%d/task/%d", stopped[i], thread);
-		if (!access(path, F_OK))
-			return true;
-	}
-	return false;
-}
-
-static void add_stopped(pid_t thread)
-{
-	pid_t *more = was_stopped(thread) ? NULL : reallocarray(stopped, stopped_count + 1, sizeof(*stopped));
-
-	if (!more)
-		return;
-	stopped = more;
-	stopped[stopped_count++] = thread;
-}
-
-/* CRIU continues a thread that a signal has stopped, and waits until its own PTRACE_INTERRUPT stops
- * the thread again. A thread that was about to stop at CRIU's interrupt stops once for both: so
- * this wrapper interrupts the thread again. */
 long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *data)
 {
-	static pid_t interrupted;
 	static bool is_loaded;
 	long result;
 
@@ -972,18 +936,15 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 	}
 	if (request == PTRACE_INTERRUPT && !getenv(MOVE_PLACE)) {
 		note_wait(pid);
-		interrupted = pid;
+		note_interrupted(pid);
 	}
-	if (request == PTRACE_CONT && pid == interrupted) {
-		interrupted = 0;
-		if (!data && is_stopped(pid)) {
-			add_stopped(pid);
-			(void)next(PTRACE_INTERRUPT, pid, NULL, NULL);
-		}
-	}
-	/* Not earlier: a thread that is still running could fork with the lent priority. */
-	if (request == PTRACE_SETREGSET && !getenv(MOVE_PLACE))
+	if (request == PTRACE_CONT && !data)
+		begin_skip(pid);
+	if (request == PTRACE_SETREGSET && !getenv(MOVE_PLACE)) {
+		note_interrupted(0);
+		/* Not earlier: a thread that is still running could fork with the lent priority. */
 		lend_priority(pid);
+	}
 	/* A stopped process must not perform its calls. */
 	if (request == PTRACE_DETACH && !keep_interrupted(pid) && (getenv(MOVE_PLACE) ? is_criu : !was_stopped(pid)) &&
 	    release_thread(pid))
@@ -1006,10 +967,14 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 /* CRIU's own waits for the first thread would last for ever if the process is killed in the dump. */
 pid_t wait4(pid_t pid, int *status, int options, struct rusage *usage)
 {
+	pid_t result;
+
 	FIND_NEXT(wait4);
 	if (pid > 0 && options == __WALL && !getenv(MOVE_PLACE) && !await_status(pid)) {
 		errno = ECHILD;
 		return -1;
 	}
-	return next(pid, status, options, usage);
+	result = next(pid, status, options, usage);
+	end_skip(pid);
+	return result;
 }

@@ -399,6 +399,26 @@ def test_a_signal_that_came_before_the_move_ends_a_wait(trio, call, stays):
             trio.try_run(1, "kill", "-9", pid)
 
 
+def test_a_process_that_is_about_to_stop_keeps_its_other_signals(trio):
+    # The process gets no CPU time for its signals before CRIU has interrupted it.
+    script = """
+        taskset -p 1 "$0"; chrt -ip 0 "$0"
+        chrt -f 1 taskset 1 sh -ec '
+            kill -STOP "$0"; kill -USR1 "$0"; migrate 2 "$0" &
+            until grep -q "^TracerPid:.[1-9]" /run/ssi/proc/$0/status; do :; done; wait $!' "$0"
+    """
+    with trio.start(1, "python3", "-c", INTERRUPTED, "pause") as process:
+        assert process.stdout
+        pid = process.stdout.readline().decode().strip()
+        wait_until(lambda: trio.run(1, "ps", "-o", "stat=", "-p", pid).startswith("S"), "it waits")
+        try:
+            trio.run(1, "sh", "-ec", script, pid)
+            trio.run(3, "kill", "-CONT", pid)
+            assert process.communicate(timeout=30)[0].decode() == f"heard\n-1 {errno.EINTR}\n"
+        finally:
+            trio.try_run(1, "kill", "-9", pid)
+
+
 def test_a_stopped_process_that_stays_does_not_perform_its_call(trio):
     script = """
         exec 8>wanted; flock 8; flock wanted true 8>&- </dev/null >/dev/null 2>&1 &
