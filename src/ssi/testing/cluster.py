@@ -7,37 +7,30 @@ import contextlib
 import dataclasses
 import io
 import os
-import secrets
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
 from ssi.common.errors import NodeLost, SsiError, TimedOut, UsageError
-from ssi.common.logline import now_us, render_time
 from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.client.asking import Conversation, reach_running
 from ssi.host.cluster.client.job import Job, render_tail
-from ssi.host.cluster.faults import SINGLE_IMAGE, parse_fault
-from ssi.host.cluster.requests import A, Answered, Disown, Fault, GetStatus, Remove
+from ssi.host.cluster.requests import A, Answered, Disown, GetStatus, Remove
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.host.paths import TOP, name_directories, using_directories
 from ssi.testing import reports
-from ssi.testing.arguments import check_list, check_number, check_whole, refuse
-from ssi.testing.blocks import FaultBlock, warn
+from ssi.testing.arguments import check_list, check_number, refuse
 from ssi.testing.errors import check_status, failing_as
+from ssi.testing.injector import Injector
 from ssi.testing.node import Node
-from ssi.testing.schedule import KINDS, OF_NETWORK, Schedule, plan_steps
+from ssi.testing.schedule import Schedule
 
 DATA = "1G"
-WRITEBACK_S = 0.2
-"""In this time a node passes its dirty pages on to a disk that tears."""
 
 
 def _number(node: Node | int) -> int:
@@ -120,12 +113,10 @@ class Cluster:
         self.jobs: list[Job] = []
         self.is_separate = bool(separate)
         """Whether the nodes are separate machines."""
-        self._has_warned = True
-        """Whether the test knows what a single system image does to faults."""
+        self._faults = Injector(self)
         self._has_boot_failed = False
         self._forwarded: dict[tuple[int, int], int] = {}
         self._closing = contextlib.ExitStack()
-        self._events: list[str] = []
         self._is_kept = False
         self._directories = name_directories()
         """Those of the start: a test may change HOME while the cluster runs."""
@@ -177,7 +168,8 @@ class Cluster:
             told = audience.Audience(remarks, on_slow_step=Cluster.on_slow_step)
             started = starting.start_cluster(options, told)
             if spec := started.place.read_spec():
-                self.is_separate, self._has_warned = bool(spec.separate), spec.separate is not None
+                self.is_separate = bool(spec.separate)
+                self._faults.has_warned = spec.separate is not None
         check_status("start", 0 if started.is_whole else 1, remarks.getvalue())
         windows.open_windows(started.place.id, started.nodes, options.console, remarks)
         return started.place.id, started.nodes
@@ -277,8 +269,8 @@ class Cluster:
     def crash(self, *nodes: Node | int) -> None:
         """Cut the power of these nodes at once. The cluster may be left without any node."""
         self._ask(Remove(numbers := [*map(_number, nodes)], stays=True))
-        self._note("crash", *numbers)
-        self._warn("crash", [] if numbers else ["no node is named"])
+        self._faults.note("crash", *numbers)
+        self._faults.warn("crash", [] if numbers else ["no node is named"])
 
     def boot(self, *nodes: Node | int) -> None:
         """Boot these nodes at once; return when they are up."""
@@ -291,7 +283,7 @@ class Cluster:
             self._has_boot_failed = bool(booted.failed)
         check_status("add", 1 if booted.failed else 0, remarks.getvalue())
         self.nodes += [node for node in map(self.node, numbers) if node not in self.nodes]
-        self._note("boot", *numbers)
+        self._faults.note("boot", *numbers)
 
     def wait_for_services(self) -> None:
         """Wait until the enabled services have started; raises CommandFailed if one has failed."""
@@ -333,7 +325,7 @@ class Cluster:
             if before := snapshots.restore(place, name, remarks):
                 is_whole = restarting.restart_cluster(place, before, audience.Audience(remarks))
         check_status("snapshot", 0 if is_whole else 1, remarks.getvalue())
-        self._note("restore", name)
+        self._faults.note("restore", name)
 
     # -- faults ----------------------------------------------------------------------------------
 
@@ -367,8 +359,7 @@ class Cluster:
 
     def fault(self, *words: str) -> AbstractContextManager[None]:
         """Have the fault ``ssi fault WORDS`` during the block. Blocks may nest and overlap."""
-        words = tuple(map(str, words))
-        return FaultBlock(" ".join(words), partial(self._holding, words, self._warn))
+        return self._faults.make_block(tuple(map(str, words)))
 
     def random_faults(
         self, seed: int | None = None, *, kinds: Sequence[str] = (), seconds: float = 3
@@ -377,62 +368,7 @@ class Cluster:
 
         The seed is SSI_SEED by default, or else a new one. After the block all nodes are up.
         """
-        if seed is None:
-            seed = int(os.environ.get("SSI_SEED") or secrets.randbelow(10**6))
-        possible = [kind for kind in KINDS if len(self.nodes) > 1 or kind not in OF_NETWORK]
-        kinds = check_list("kinds", kinds) or possible
-        if wrong := {*kinds} - {*possible}:
-            raise ValueError(f"kinds: {min(wrong)!r} is none of {', '.join(possible)}")
-        plan = check_whole("seed", seed), kinds, check_number("seconds", seconds)
-        return FaultBlock("random faults", partial(self._play, *plan))
-
-    def _play(
-        self, seed: int, kinds: Sequence[str], seconds: float
-    ) -> AbstractContextManager[Schedule]:
-        self._warn("random faults", [])
-        self._note(f"random faults with seed {seed} (SSI_SEED={seed} repeats them)")
-        steps = plan_steps(seed, sorted(self.status()), kinds, seconds)
-        return Schedule(seed)._playing(steps, self._holding_step)  # noqa: SLF001
-
-    @contextlib.contextmanager
-    def _holding_step(self, words: Sequence[str]) -> Iterator[None]:
-        """A schedule cannot know when programs send, and so does not warn."""
-        if words[0] != "crash":
-            with self._holding(words, lambda *_: None):
-                yield
-            return
-        with self._holding(["tear", *words[1:]], lambda *_: None):
-            time.sleep(WRITEBACK_S)
-            self.crash(int(words[1]))
-        yield
-        self.boot(int(words[1]))
-
-    @contextlib.contextmanager
-    def _holding(
-        self, words: Sequence[str], complain: Callable[[str, Sequence[str]], None]
-    ) -> Iterator[None]:
-        block, name = os.urandom(8).hex(), " ".join(words)
-        answer = self._ask(Fault([parse_fault(words)], block))
-        self._note(name)
-        try:
-            complain(name, answer.warnings)
-            yield
-        finally:
-            answer = self._ask(Fault([], block))
-            self._note("end of", name)
-        complain(name, answer.warnings)
-
-    def _warn(self, fault: str, reasons: Sequence[str]) -> None:
-        if not self._has_warned:
-            self._has_warned = True
-            warn(SINGLE_IMAGE)
-        for reason in reasons:
-            if reason != SINGLE_IMAGE:
-                warn(f"{fault}: {reason}")
-
-    def _note(self, *words: object) -> None:
-        now = render_time(now_us())
-        self._events.append(" ".join(map(str, (now, *words))))
+        return self._faults.make_random_block(seed, kinds, seconds)
 
     def report(self) -> dict[str, str]:
         """Return the faults with their times, the jobs' last output, and the programs' logs.
@@ -444,7 +380,7 @@ class Cluster:
             + render_tail(job.stdout, job.stderr)
             for job in self.jobs
         )
-        parts: dict[str, Iterable[str]] = {"faults": self._events, "jobs": jobs, "logs": ()}
+        parts: dict[str, Iterable[str]] = {"faults": self._faults.events, "jobs": jobs, "logs": ()}
         status = None
         with contextlib.suppress(SsiError):
             status = self._ask(GetStatus())

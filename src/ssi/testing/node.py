@@ -198,7 +198,7 @@ class Node:
         where = check_whole("offset", offset), check_whole("count", count, 1, 1 << 20)
         name = posixpath.join("/root", _spell(path))
         self.cluster._ask(Corrupt(self.number, name, *where))  # noqa: SLF001
-        self.cluster._note("corrupt", self.number, name, *where)  # noqa: SLF001
+        self.cluster._faults.note("corrupt", self.number, name, *where)  # noqa: SLF001
 
     def failing_disk(self) -> AbstractContextManager[None]:
         """Let each read and write of the node's own disk fail during the block."""

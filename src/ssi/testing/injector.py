@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The faults of a test's cluster: their blocks, their warnings and their timeline."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+from typing import TYPE_CHECKING
+
+from ssi.common.logline import now_us, render_time
+from ssi.host.cluster.faults import SINGLE_IMAGE, parse_fault
+from ssi.host.cluster.requests import Fault
+from ssi.testing.arguments import check_list, check_number, check_whole
+from ssi.testing.blocks import FaultBlock, warn
+from ssi.testing.schedule import KINDS, OF_NETWORK, Schedule, plan_steps
+
+if TYPE_CHECKING:
+    from ssi.testing.cluster import Cluster
+
+WRITEBACK_S = 0.2
+"""In this time a node passes its dirty pages on to a disk that tears."""
+
+
+class Injector:
+    """Gives one cluster its faults."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self.events: list[str] = []
+        """The faults, crashes and boots so far, with their times."""
+        self.has_warned = True
+        """Whether the test knows what a single system image does to faults."""
+
+    def note(self, *words: object) -> None:
+        """Add an event."""
+        self.events.append(" ".join(map(str, (render_time(now_us()), *words))))
+
+    def warn(self, fault: str, reasons: Sequence[str]) -> None:
+        """Warn of each reason why a fault has no effect, and once of the single image."""
+        if not self.has_warned:
+            self.has_warned = True
+            warn(SINGLE_IMAGE)
+        for reason in reasons:
+            if reason != SINGLE_IMAGE:
+                warn(f"{fault}: {reason}")
+
+    def make_block(self, words: Sequence[str]) -> FaultBlock[None]:
+        """Return the block of ``ssi fault WORDS``."""
+        return FaultBlock(" ".join(words), partial(self._holding, words, self.warn))
+
+    def make_random_block(
+        self, seed: int | None, kinds: Sequence[str], seconds: float
+    ) -> FaultBlock[Schedule]:
+        """Return the block of `Cluster.random_faults`."""
+        if seed is None:
+            seed = int(os.environ.get("SSI_SEED") or secrets.randbelow(10**6))
+        has_network = len(self._cluster.nodes) > 1
+        possible = [kind for kind in KINDS if has_network or kind not in OF_NETWORK]
+        kinds = check_list("kinds", kinds) or possible
+        if wrong := {*kinds} - {*possible}:
+            raise ValueError(f"kinds: {min(wrong)!r} is none of {', '.join(possible)}")
+        plan = check_whole("seed", seed), kinds, check_number("seconds", seconds)
+        return FaultBlock("random faults", partial(self._play, *plan))
+
+    def _play(
+        self, seed: int, kinds: Sequence[str], seconds: float
+    ) -> AbstractContextManager[Schedule]:
+        self.warn("random faults", [])
+        self.note(f"random faults with seed {seed} (SSI_SEED={seed} repeats them)")
+        steps = plan_steps(seed, sorted(self._cluster.status()), kinds, seconds)
+        return Schedule(seed)._playing(steps, self._holding_step)  # noqa: SLF001
+
+    @contextlib.contextmanager
+    def _holding_step(self, words: Sequence[str]) -> Iterator[None]:
+        """A schedule cannot know when programs send, and so does not warn."""
+        if words[0] != "crash":
+            with self._holding(words, lambda *_: None):
+                yield
+            return
+        with self._holding(["tear", *words[1:]], lambda *_: None):
+            time.sleep(WRITEBACK_S)
+            self._cluster.crash(int(words[1]))
+        yield
+        self._cluster.boot(int(words[1]))
+
+    @contextlib.contextmanager
+    def _holding(
+        self, words: Sequence[str], complain: Callable[[str, Sequence[str]], None]
+    ) -> Iterator[None]:
+        block, name = os.urandom(8).hex(), " ".join(words)
+        ask = self._cluster._ask  # noqa: SLF001 - no part of the public API
+        answer = ask(Fault([parse_fault(words)], block))
+        self.note(name)
+        try:
+            complain(name, answer.warnings)
+            yield
+        finally:
+            answer = ask(Fault([], block))
+            self.note("end of", name)
+        complain(name, answer.warnings)
