@@ -7,8 +7,10 @@ import os
 
 import pytest
 
+from ssi.host.build import installer
 from ssi.host.cluster.client.access import HostAccess
 from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.disk import copy_disk
 from ssi.monitor.actions import Action, ActionKind, perform
 from ssi.monitor.picture import Picture
 from ssi.testing import NodeLost, SsiError, wait_until
@@ -230,6 +232,18 @@ def test_a_second_cluster_on_the_same_root_leaves_the_first_alone(machines):
         second.snapshot("one")
         second.restore("one")
     assert read_boot(machines.node(1)) == boot
+
+
+def test_a_root_of_another_version_is_renewed_once_for_all_tests(builder):
+    copy_disk(builder.images.root, old := builder.person.home / "old.img")
+    old.chmod(0o644)
+    installer._stamp(old, b"")
+    used = []
+    for _ in range(2):
+        with started(builder, 1, *SEPARATE, "-r", str(old)) as cluster:
+            used.append((cluster.directory / "root.img").readlink())
+            assert sh(cluster.node(1), "hostname") == "node1\n"
+    assert used[0] == used[1] != old
 
 
 def test_kept_machines_start_only_as_machines(builder):

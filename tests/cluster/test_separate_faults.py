@@ -199,8 +199,9 @@ def test_a_fault_without_effect_names_the_cause(machines):
     with machines.delay(seconds=0.01), pytest.warns(FaultWarning), machines.cut(b, a):
         receive(machines, 50)
     a.run("sh", "-c", "sync; sync")
-    with pytest.warns(FaultWarning, match="hit no request"), a.slow_disk(1):
-        pass
+    for fault in a.slow_disk(1), a.failing_disk():
+        with pytest.warns(FaultWarning, match="hit no request"), fault:
+            pass
 
 
 @pytest.mark.filterwarnings("error")

@@ -190,8 +190,7 @@ class TestBedServer:
             return None
         if alone.network != Faults() and not switch.followers:
             return await switch.count_frames(alone.network)
-        # A failing disk's requests do not appear in the kernel's statistics.
-        if isinstance(given.change, SpoilDisk) and given.change.delay_ms and given.live:
+        if isinstance(given.change, SpoilDisk) and any(alone.render()) and given.live:
             with contextlib.suppress(SsiError):  # the node has crashed
                 return int(await self._order(given.live, CountRequests, TASKS_S))
         return None

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import struct
@@ -11,6 +12,7 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.common.hostmessages import CorruptFile, NodeFaults
 from ssi.node.base.smallfiles import closing_fd, read_text
+from ssi.node.base.surviving import surviving
 from ssi.node.userland.root import VM
 
 MAPPED = Path("/dev/dm-0")
@@ -20,7 +22,7 @@ WRITEBACK_CS = {"dirty_expire_centisecs": (3000, 0), "dirty_writeback_centisecs"
 """The kernel's default, and the value for a disk that tears."""
 
 # linux/dm-ioctl.h: struct dm_ioctl and struct dm_target_spec
-_HEAD = struct.Struct("=6I4xI16x128s136x")
+_HEAD = struct.Struct("=6I4xI8xQ128s136x")
 _TARGET = struct.Struct("=QQ8x16s88s")
 _IOCTL = 0xC138FD00
 _DM_DEV_CREATE_CMD = 3
@@ -30,26 +32,34 @@ _DM_SKIP_LOCKFS_FLAG = 1 << 10
 """Without this flag a new fault would sync the file system."""
 
 
-def _call(command: int, target: bytes = b"") -> None:
+def _call(command: int, name: bytes, target: bytes = b"") -> int:
+    """Return the number of the named device."""
     size = _HEAD.size + _TARGET.size
-    head = _HEAD.pack(4, 0, 0, size, _HEAD.size, bool(target), _DM_SKIP_LOCKFS_FLAG, b"data")
+    head = _HEAD.pack(4, 0, 0, size, _HEAD.size, bool(target), _DM_SKIP_LOCKFS_FLAG, 0, name)
     with closing_fd(os.open("/dev/mapper/control", os.O_RDWR | os.O_CLOEXEC)) as control:
-        fcntl.ioctl(control, _IOCTL | command, (head + target).ljust(size, b"\0"))
+        answer = fcntl.ioctl(control, _IOCTL | command, (head + target).ljust(size, b"\0"))
+    return int(_HEAD.unpack_from(answer)[-2])
+
+
+def _set_table(name: bytes, sectors: int, kind: bytes, parameters: str = "") -> str:
+    """Give a device, which may be new, one target; return the device as MAJOR:MINOR."""
+    with surviving("make a mapped device that exists", errno.EBUSY):
+        _call(_DM_DEV_CREATE_CMD, name)
+    _call(_DM_TABLE_LOAD_CMD, name, _TARGET.pack(0, sectors, kind, parameters.encode()))
+    number = _call(_DM_DEV_SUSPEND_CMD, name)  # without DM_SUSPEND_FLAG, this command resumes
+    return f"{os.major(number)}:{os.minor(number)}"
 
 
 def map_disk(device: str, faults: NodeFaults) -> None:
     """Let MAPPED lead to `device`, with `faults`. Blocks, and raises OSError."""
-    if faults.disk_fails:
-        kind, parameters = b"error", ""
-    elif faults.disk_delay_ms:
-        kind, parameters = b"delay", f"{device} 0 {faults.disk_delay_ms}"
-    else:
-        kind, parameters = b"linear", f"{device} 0"
-    if not MAPPED.exists():
-        _call(_DM_DEV_CREATE_CMD)
     sectors = int(read_text(f"/sys/block/{Path(device).name}/size"))
-    _call(_DM_TABLE_LOAD_CMD, _TARGET.pack(0, sectors, kind, parameters.encode()))
-    _call(_DM_DEV_SUSPEND_CMD)  # without DM_SUSPEND_FLAG, this command resumes
+    if faults.disk_fails:
+        # The kernel counts only the requests that a device passes on.
+        _set_table(b"data", sectors, b"linear", f"{_set_table(b'failing', sectors, b'error')} 0")
+    elif faults.disk_delay_ms:
+        _set_table(b"data", sectors, b"delay", f"{device} 0 {faults.disk_delay_ms}")
+    else:
+        _set_table(b"data", sectors, b"linear", f"{device} 0")
 
 
 def count_requests() -> str:
