@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import state_of
+from ssi.node.base.smallfiles import read_bytes
 from ssi.node.process.descriptors import list_open, list_others
 from ssi.node.process.jobcontrol import list_tree
 
@@ -30,6 +31,7 @@ class Insiders:
     def __init__(self, first: int, *, is_tree: bool = False) -> None:
         self.first = first
         self.is_tree = is_tree
+        self._maps: dict[int, bytes] = {}
 
     def look_again(self) -> Insiders:
         return Insiders(self.first, is_tree=self.is_tree)
@@ -44,6 +46,12 @@ class Insiders:
     def opened(self) -> dict[int, list[tuple[int, str]]]:
         """The descriptors of each insider, with their names in /proc."""
         return {pid: list_open(pid) for pid in self.pids}
+
+    def read_maps(self, pid: int) -> bytes:
+        """Return an insider's /proc/PID/maps; raises OSError."""
+        if pid not in self._maps:
+            self._maps[pid] = read_bytes(f"/proc/{pid}/maps")
+        return self._maps[pid]
 
     @functools.cached_property
     def holders(self) -> dict[str, Holders]:

@@ -123,6 +123,8 @@ def _take(data: bytes, at: int, size: int) -> tuple[bytes, int]:
 
 
 def _read_varint(data: bytes, at: int) -> tuple[int, int]:
+    if at < len(data) and data[at] < 0x80:  # most keys, sizes and values
+        return data[at], at + 1
     value = 0
     for index, byte in enumerate(data[at : at + MAX_VARINT]):
         value |= (byte & 0x7F) << (7 * index)
@@ -132,6 +134,8 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _varint(value: int) -> bytes:
+    if value < 0x80:
+        return bytes((value,))
     data = bytearray()
     while value > 0x7F:
         data.append(value & 0x7F | 0x80)

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.process.insiders import Insiders
 
 DELETED = " (deleted)"
 """The suffix that /proc adds to an unlinked name."""
@@ -30,10 +31,15 @@ def find_link(pid: int, path: str, inode: int) -> str:
     raise CannotMove(f"its file {path} has another name now, in another directory")
 
 
-def find_obstacles(pid: int) -> Iterator[str]:
+def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
     """Yield an obstacle for each unlinked file whose remaining names are in other directories."""
     seen = set()
-    for link in (*Path(f"/proc/{pid}/fd").iterdir(), *Path(f"/proc/{pid}/map_files").iterdir()):
+    links = [
+        Path(f"/proc/{pid}/fd/{fd}") for fd, name in inside.opened[pid] if name.endswith(DELETED)
+    ]
+    if DELETED.encode() in inside.read_maps(pid):
+        links += Path(f"/proc/{pid}/map_files").iterdir()
+    for link in links:
         try:
             path = os.readlink(link)
             if path.endswith(DELETED) and path not in seen:

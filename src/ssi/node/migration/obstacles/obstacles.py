@@ -12,7 +12,6 @@ import asyncio
 import collections
 import contextlib
 import errno
-import functools
 import os
 import re
 import signal
@@ -27,7 +26,7 @@ from ssi.node.base import cgroups, features, marks
 from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import has_flag, is_ending, join_masks, list_pids, read_status
-from ssi.node.base.smallfiles import read_bytes, read_record
+from ssi.node.base.smallfiles import read_record
 from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics.ics import Ics
@@ -137,31 +136,33 @@ class Obstacles:
         `to_leave` is false for processes that are only to be saved. `tracer` is the CRIU that has
         frozen them.
         """
-        pid, found = inside.first, []
+        pid = inside.first
         if inside.is_tree and (absent := list(shape.find_absent(pid, self._locator))):
             return absent[:MOST]
+        reasons: dict[int, list[str]] = {}
+        to_inspect = []
         for member in inside.pids:
-            try:
-                its = await self._find_own(member, inside, tracer, to_leave=to_leave)
-            except ProcessLookupError:
-                if member == pid:
-                    raise
-            else:
-                found += [
-                    one if member == pid else f"its descendant {member}: {one}" for one in its
-                ]
+            with _unless_ended(member, inside):
+                pinned = list(self._find_pins(member)) if to_leave else []
+                of_threads = [] if tracer else await threads.find_obstacles(member)
+                reasons[member] = pinned + of_threads
+                to_inspect += [] if of_threads else [member]
+
+        def inspect_all() -> None:
+            usual = find_usual(self._locator.stand_ins.visitors, tracer)
+            for member in to_inspect:
+                with _unless_ended(member, inside):
+                    reasons[member] += self._inspect(member, inside, usual, to_leave=to_leave)
+
+        await _run_unless_blocked(inspect_all)
+        found = [
+            one if member == pid else f"its descendant {member}: {one}"
+            for member, its in reasons.items()
+            for one in its
+        ]
         if len(found) > MOST:
             found[MOST:] = [f"{len(found) - MOST} more like these"]
         return found
-
-    async def _find_own(
-        self, pid: int, inside: Insiders, tracer: int, *, to_leave: bool
-    ) -> list[str]:
-        pinned = list(self._find_pins(pid)) if to_leave else []
-        if not tracer and (found := await threads.find_obstacles(pid)):
-            return pinned + found
-        look = functools.partial(self._inspect, pid, inside, tracer, to_leave=to_leave)
-        return pinned + await _run_unless_blocked(look)
 
     def _find_pins(self, pid: int) -> Iterator[str]:
         body = self._locator.bodies.find(pid)
@@ -172,10 +173,9 @@ class Obstacles:
         if body is None and pid >= RANGE and (lost := find_lost(pid)):
             yield f"the process has dropped {lost}, and so could not come home"
 
-    def _inspect(self, pid: int, inside: Insiders, tracer: int, *, to_leave: bool) -> list[str]:
+    def _inspect(self, pid: int, inside: Insiders, usual: Usual, *, to_leave: bool) -> list[str]:
         if pid < RANGE or has_flag(pid, _PF_KTHREAD):
             return [f"the process belongs to node{self._locator.node} alone"]
-        usual = find_usual(self._locator.stand_ins.visitors, tracer)
         if not to_leave:
             return list_obstacles(pid, usual, inside=inside, to_leave=False)
         return list_obstacles(pid, usual, self._find_ties, inside=inside)
@@ -195,21 +195,26 @@ class Obstacles:
         return found
 
 
+def _unless_ended(member: int, inside: Insiders) -> contextlib.suppress:
+    """Skip the rest of a block for a descendant that has ended."""
+    return contextlib.suppress(*(() if member == inside.first else (ProcessLookupError,)))
+
+
 def _is_pager(pid: int) -> bool:
     """Return whether a process is a pager, for whose end a move waits; raises OSError."""
     return os.readlink(f"/proc/{pid}/exe").endswith(pagers.PROGRAM)
 
 
-async def _run_unless_blocked(look: Callable[[], list[str]]) -> list[str]:
+async def _run_unless_blocked(look: Callable[[], None]) -> None:
     """Run an inspection in a thread; raises CannotMove if the thread blocks.
 
     The inspection may block on the memory of a process for as long as the root blocks.
     """
     clocks: list[int] = []
 
-    def run() -> list[str]:
+    def run() -> None:
         clocks.append(time.pthread_getcpuclockid(threading.get_ident()))
-        return look()
+        look()
 
     task = asyncio.ensure_future(by_own_thread(run))
     used: collections.deque[float] = collections.deque(maxlen=STILL_S)
@@ -219,7 +224,7 @@ async def _run_unless_blocked(look: Callable[[], list[str]]) -> list[str]:
                 used.extend(map(time.clock_gettime, clocks))
             if len(used) == STILL_S and used[0] == used[-1]:
                 raise CannotMove("the process waits for the root", number=errno.EAGAIN)
-        return task.result()
+        task.result()
     finally:
         task.cancel()
 
@@ -281,7 +286,7 @@ def _inspect(pid: int, usual: Usual, inside: Insiders, *, to_leave: bool) -> lis
     if _inode(f"/proc/{pid}/ns/mnt") in usual.namespaces["mnt"] and _root_of(pid) == "/":
         # Otherwise the paths of the process mean other files to ssid.
         found += [*_find_directory(pid), *_find_descriptors(pid, inside, to_leave=to_leave)]
-        found += [*_find_mappings(pid), *links.find_obstacles(pid)]
+        found += [*_find_mappings(pid, inside), *links.find_obstacles(pid, inside)]
     found += [*unsupported.find_obstacles(pid, inside), *sharing.find_obstacles(pid, inside)]
     found += datagrams.find_obstacles(pid, inside, is_frozen=bool(usual.tracer))
     if inside.is_tree:
@@ -436,9 +441,9 @@ def _describe_device(target: str, status: os.stat_result) -> str:
     return "" if DEVICES.fullmatch(target) else f"the device {target}"
 
 
-def _find_mappings(pid: int) -> Iterator[str]:
+def _find_mappings(pid: int, inside: Insiders) -> Iterator[str]:
     seen = set()
-    for line in os.fsdecode(read_bytes(f"/proc/{pid}/maps")).splitlines():
+    for line in os.fsdecode(inside.read_maps(pid)).splitlines():
         found = _LINE.fullmatch(line)
         if found is None or found[2] in seen:
             continue
@@ -458,4 +463,4 @@ def _is_mapped_from_root(device: str, path: str) -> bool:
     if path.startswith("/dev/"):
         return False
     # The inode in the line is the file's; a renamed file is as good as deleted.
-    return path.endswith(DELETED) or Path(f"{SYSROOT}{path}").exists()
+    return path.endswith(DELETED) or os.access(f"{SYSROOT}{path}", os.F_OK)

@@ -78,9 +78,10 @@ def _is_stranger(other: int, pid: int) -> bool:
 
 def _inspect(pid: int, inside: Insiders) -> Iterator[tuple[str, int]]:
     """Yield each shared object in words, with a process that has the object too."""
-    counters = {fd: _kind_of(name) for fd, name in list_open(pid) if _kind_of(name) in COUNTERS}
+    own = inside.opened.get(pid, [])
+    counters = {fd: _kind_of(name) for fd, name in own if _kind_of(name) in COUNTERS}
     ordered = OpenFiles(pid, counters)
-    memory = dict(_list_memory(pid))
+    memory = dict(_list_memory(pid, inside))
     for other in inside.outsiders if inside.is_tree else list_others(pid):
         same = next((kind for kind in _TABLES if compare(pid, other, kind) == 0), None)
         if same:
@@ -104,16 +105,16 @@ def _kind_of(name: str) -> str:
     return name.removeprefix("anon_inode:").strip("[]")
 
 
-def _list_memory(pid: int) -> Iterator[tuple[bytes, str]]:
+def _list_memory(pid: int, inside: Insiders) -> Iterator[tuple[bytes, str]]:
     """Yield memory by device and inode as in /proc/PID/maps, and in words.
 
     A file of the root is the same on all nodes, with or without a name (files/unlinked.py).
     """
-    for key, name in _MAPPING.findall(read_bytes(f"/proc/{pid}/maps")):
+    for key, name in _MAPPING.findall(inside.read_maps(pid)):
         path = os.fsdecode(name)
         if _is_memory(path):
             yield key, _describe(path)
-    for fd, name in list_open(pid):
+    for fd, name in inside.opened.get(pid, ()):
         if _is_memory(name) and (key := _key_of(pid, fd)):
             yield key, _describe(name)
 

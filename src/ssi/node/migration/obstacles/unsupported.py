@@ -56,7 +56,7 @@ def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
             elif target.startswith("socket:") and _is_corked(pid, fd):
                 yield f"descriptor {fd} is a UDP socket with UDP_CORK set"
     yield from _find_in_flight(pid, targets, inside)
-    if _has_guarded_pages(pid):
+    if _has_guarded_pages(pid, inside):
         yield "the process has guarded pages (MADV_GUARD_INSTALL)"
 
 
@@ -131,9 +131,9 @@ def _find_in_flight(pid: int, targets: Mapping[int, str], inside: Insiders) -> I
             yield f"descriptor {fd} is a pipe whose other end is in a socket, not received yet"
 
 
-def _has_guarded_pages(pid: int) -> bool:
+def _has_guarded_pages(pid: int, inside: Insiders) -> bool:
     region = ctypes.create_string_buffer(_REGION)
-    ends = (int(end, 16) for end in _END.findall(read_text(f"/proc/{pid}/maps")))
+    ends = (int(end, 16) for end in _END.findall(os.fsdecode(inside.read_maps(pid))))
     top = max((end for end in ends if end < _KERNELS), default=0)
     if not top:
         raise ProcessLookupError(errno.ESRCH, f"process {pid} is ending")

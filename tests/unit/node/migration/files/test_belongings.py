@@ -10,6 +10,7 @@ import pytest
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import links
 from ssi.node.migration.files.belongings import Belongings
+from ssi.node.process.insiders import Insiders
 from support.children import standing
 
 
@@ -22,10 +23,10 @@ def test_a_file_that_has_another_name(tmp_path: Path) -> None:
         found = Belongings.read(process.pid).descriptors[0]
         assert found
         assert found.path == str(second)
-        assert list(links.find_obstacles(process.pid)) == []
+        assert list(links.find_obstacles(process.pid, Insiders(process.pid))) == []
         away.mkdir()
         second.rename(away / "second")
         words = f"its file {first} has another name now, in another directory"
-        assert list(links.find_obstacles(process.pid)) == [words]
+        assert list(links.find_obstacles(process.pid, Insiders(process.pid))) == [words]
         with pytest.raises(CannotMove, match=words):
             Belongings.read(process.pid)
