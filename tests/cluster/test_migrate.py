@@ -399,22 +399,39 @@ def test_a_signal_that_came_before_the_move_ends_a_wait(trio, call, stays):
             trio.try_run(1, "kill", "-9", pid)
 
 
+# Takes no signal from the beginning of its move until CRIU has interrupted it.
+ABOUT_TO_STOP = """\
+import ctypes, os, signal, time
+SYS_CLONE, CLONE_VFORK = 56, 0x4000
+signal.signal(signal.SIGUSR1, lambda *_: print("heard", flush=True))
+print(pid := os.getpid(), flush=True)
+while not os.path.exists("/run/ssi/fault.reached"):
+    time.sleep(0.05)
+if not ctypes.PyDLL(None).syscall(SYS_CLONE, CLONE_VFORK | signal.SIGCHLD, None, None, None, None):
+    while "TracerPid:\\t0" in open(f"/run/ssi/proc/{pid}/status").read():
+        time.sleep(0.05)
+    os._exit(0)
+print("went on")
+"""
+STOP_AT_FAULT = """
+cd /run/ssi/public
+(until grep -q '^56 ' /proc/{0}/syscall; do sleep 0.05; done
+kill -STOP {0}; kill -USR1 {0}; echo >fault.reached) </dev/null >/dev/null 2>&1 &
+"""
+
+
 def test_a_process_that_is_about_to_stop_keeps_its_other_signals(trio):
-    # The process gets no CPU time for its signals before CRIU has interrupted it.
-    script = """
-        taskset -p 1 "$0"; chrt -ip 0 "$0"
-        chrt -f 1 taskset 1 sh -ec '
-            kill -STOP "$0"; kill -USR1 "$0"; migrate 2 "$0" &
-            until grep -q "^TracerPid:.[1-9]" /run/ssi/proc/$0/status; do :; done; wait $!' "$0"
-    """
-    with trio.start(1, "python3", "-c", INTERRUPTED, "pause") as process:
+    run_in_ramdisk(trio, 1, "rm -f /run/ssi/public/fault.reached")
+    with trio.start(1, "python3", "-c", ABOUT_TO_STOP) as process:
         assert process.stdout
         pid = process.stdout.readline().decode().strip()
-        wait_until(lambda: trio.run(1, "ps", "-o", "stat=", "-p", pid).startswith("S"), "it waits")
         try:
-            trio.run(1, "sh", "-ec", script, pid)
+            assert run_in_ramdisk(trio, 1, STOP_AT_FAULT.format(pid)).status == 0
+            set_fault(trio, 1, "departure-begun wait")
+            trio.run(1, "migrate", "2", pid)
+            wait_until(lambda: trio.run(1, "ps", "-o", "s=", "-p", pid) == "T\n", "it is stopped")
             trio.run(3, "kill", "-CONT", pid)
-            assert process.communicate(timeout=30)[0].decode() == f"heard\n-1 {errno.EINTR}\n"
+            assert process.communicate(timeout=30)[0] == b"heard\nwent on\n"
         finally:
             trio.try_run(1, "kill", "-9", pid)
 
