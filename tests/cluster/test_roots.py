@@ -35,7 +35,7 @@ UNIT = b"""\
 DynamicUser=yes
 StateDirectory=noter
 SystemCallFilter=@system-service
-ExecStart=/bin/sh -c 'echo begun; hostname >/var/lib/noter/node; exec sleep 1001'
+ExecStart=/bin/sh -c 'echo begun; echo node${SSI_NODE} >/var/lib/noter/node; exec sleep 1001'
 [Install]
 WantedBy=multi-user.target
 """
@@ -45,7 +45,7 @@ SCRIPT = """\
 # Provides: older
 # Default-Start: 2 3 4 5
 ### END INIT INFO
-[ "$1" != start ] || { hostname >/root/older; sleep 1002 >/dev/null 2>&1 & }
+[ "$1" != start ] || { echo node$SSI_NODE >/root/older; sleep 1002 >/dev/null 2>&1 & }
 """
 
 
