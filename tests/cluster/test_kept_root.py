@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import shutil
 import subprocess
 from collections.abc import Iterator
 
@@ -49,6 +50,7 @@ def ssi(person: Person, images: Images) -> Iterator[Ssi]:
     for cluster in ssi.json("ls"):
         ssi("stop", str(cluster["id"]))
     ssi("clean", "--kept")
+    shutil.rmtree(ssi.person.home)
 
 
 def test_it_gets_the_programs_and_keeps_what_people_wrote(ssi: Ssi) -> None:
