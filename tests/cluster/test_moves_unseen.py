@@ -74,12 +74,14 @@ print(os.uname().nodename)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "low"), [("kernel.threads-max", 200), ("vm.max_map_count", 400)])
-def test_a_process_stays_away_from_a_home_without_room(trio, name, low):
+@pytest.mark.parametrize("name", ["kernel.threads-max", "vm.max_map_count"])
+def test_a_process_stays_away_from_a_home_without_room(trio, name):
     process = trio.start(1, "python3", "-c", CROWDED)
     process.stdout.readline()
     before = trio.run(1, "sysctl", "-n", name).strip()
-    trio.run(1, "sysctl", f"{name}={low}")
+    # After a busy test, the kernel keeps many idle workers for minutes.
+    threads = int(run_in_ramdisk(trio, 1, "cat /proc/loadavg").out.split()[3].partition("/")[2])
+    trio.run(1, "sysctl", f"{name}={threads + 50 if name == 'kernel.threads-max' else 400}")
     try:
         said = process.communicate(b"\n", timeout=120)[0].decode()
     finally:
