@@ -4,8 +4,8 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -40,11 +40,12 @@ def list_files(directory: Path) -> set[str]:
 
 
 @pytest.fixture(scope="module")
-def prefix(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    directory = tmp_path_factory.mktemp("installed") / "usr"
-    make("install", directory)
-    yield directory
-    shutil.rmtree(directory)
+def prefix() -> Iterator[Path]:
+    # Not pytest's own directory: the start of any other pytest closes that to other users.
+    with tempfile.TemporaryDirectory(prefix="ssi-") as directory:
+        Path(directory).chmod(0o755)
+        make("install", Path(directory, "usr"))
+        yield Path(directory, "usr")
 
 
 def test_commands_are_there_and_run(prefix: Path, tmp_path: Path) -> None:
@@ -114,10 +115,6 @@ def test_destdir_stands_before_everything_and_is_named_nowhere(tmp_path: Path) -
 
 @pytest.mark.skipif(os.getuid() != 0, reason="trying out another user needs root")
 def test_another_user_may_run_it(prefix: Path) -> None:
-    parents = [directory for directory in prefix.parents if directory.stat().st_uid == 0]
-    closed = [directory for directory in parents if not directory.stat().st_mode & 0o001]
-    for directory in closed:
-        directory.chmod(0o711)
     done = subprocess.run(
         [prefix / "bin/ssi", "--help"],
         user="nobody",
