@@ -89,6 +89,30 @@ def test_a_process_stays_away_from_a_home_without_room(trio, name):
     assert (process.returncode, name in said, said.split()[-1:]) == (0, True, ["node2"]), said
 
 
+ALLOWS_NO_THREAD = """\
+import pathlib, sys
+limit = pathlib.Path("/proc/sys/kernel/threads-max")
+before = limit.read_text()
+limit.write_text("20")
+print(flush=True)
+sys.stdin.readline()
+limit.write_text(before)
+"""
+
+
+@pytest.mark.slow
+def test_a_target_that_can_start_no_thread_names_its_limit(trio):
+    limiter = trio.start(2, "python3", "-c", ALLOWS_NO_THREAD)
+    limiter.stdout.readline()
+    try:
+        said = trio.run(1, "sh", "-c", "migrate 2 $$ 2>&1; hostname")
+    finally:
+        limiter.communicate(b"\n", timeout=120)
+    assert "the target's kernel.threads-max is below" in said
+    assert said.endswith("node1\n")
+    assert trio.run(1, "sh", "-c", "migrate 2 $$; hostname") == "node2\n"
+
+
 FILLS = """\
 import contextlib, os, socket, subprocess
 server, ends = socket.create_server(("127.0.0.1", 0)), []

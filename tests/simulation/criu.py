@@ -228,7 +228,7 @@ class Criu:
     has_lost_first = has_events = returns(False)
     read_nices = returns({})
     find_shared = list_locks = list_instructions = list_watches = list_pending = returns(())
-    check_instructions = check_capacity = check_room = returns(None)
+    check_instructions = check_capacity = check_threads = check_room = returns(None)
     set_clocks = take_place = add_child_signal = returns(None)
     reap = end_takers = return_nices = returns(None)
     lifting_signal_limit = returns(contextlib.nullcontext())

@@ -70,11 +70,11 @@ def main() -> int:
 
     # asyncio takes 0.4 s to load in a virtual node, in which corosync forms the ring.
     import asyncio  # noqa: PLC0415
-    from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415
 
     from ssi.node.base.heap import use_one_arena  # noqa: PLC0415
     from ssi.node.base.logs import set_up_logging  # noqa: PLC0415
     from ssi.node.base.loop import Loop  # noqa: PLC0415
+    from ssi.node.base.threads import Threads  # noqa: PLC0415
 
     if IS_SEPARATE:
         from ssi.node.daemon.separate import run  # noqa: PLC0415
@@ -88,7 +88,7 @@ def main() -> int:
     gc.enable()
     with asyncio.Runner(loop_factory=Loop) as runner:
         # No limit: a thread may wait for /dev or /proc, whose answer needs another thread.
-        threads = ThreadPoolExecutor(sys.maxsize, initializer=raise_priority)
+        threads = Threads(sys.maxsize, initializer=raise_priority)
         runner.get_loop().set_default_executor(threads)
         runner.run(run(settings, log, corosync_fd, listener, restarted=restarted))
     return 0

@@ -9,7 +9,6 @@ ssid itself writes only the notices that never wait, such as RESEND.
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import logging
 import os
@@ -19,6 +18,7 @@ from collections.abc import Sequence
 
 from ssi.node.base.processes import start_process
 from ssi.node.base.smallfiles import on_failure
+from ssi.node.base.threads import Threads
 
 logger = logging.getLogger(__name__)
 
@@ -36,7 +36,7 @@ class Notifier:
         self._line: socket.socket | None = None
         self._pid = 0
         # The process ends with the thread that has started it.
-        self._thread = concurrent.futures.ThreadPoolExecutor(1, "notifier")
+        self._thread = Threads(1, "notifier")
 
     async def send(self, notices: Sequence[bytes]) -> None:
         """Return when the kernel has taken the notices; raises OSError."""

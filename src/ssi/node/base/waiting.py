@@ -6,8 +6,9 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
+
+from ssi.node.base.threads import Threads
 
 T = TypeVar("T")
 
@@ -73,7 +74,7 @@ async def close_by_thread(fd: int) -> None:
 
 async def by_own_thread(work: Callable[[], T]) -> T:
     """Run `work` in its own thread, so that a wait for the root keeps no other thread busy."""
-    executor = ThreadPoolExecutor(1)
+    executor = Threads(1)
     try:
         return await asyncio.get_running_loop().run_in_executor(executor, work)
     finally:

@@ -12,9 +12,9 @@ import contextlib
 import os
 import signal
 from collections.abc import AsyncIterator, Collection
-from concurrent.futures import ThreadPoolExecutor
 
 from ssi.node.base.libc import syscall
+from ssi.node.base.threads import Threads
 
 _SYS_PTRACE = 101  # x86-64
 _PTRACE_DETACH = 17
@@ -35,7 +35,7 @@ async def holding(pids: Collection[int]) -> AsyncIterator[None]:
     if not pids:
         yield
         return
-    thread = ThreadPoolExecutor(1, "holding")
+    thread = Threads(1, "holding")
     stopped: dict[int, int] = {}
     try:
         async with asyncio.timeout(TIMEOUT_S):

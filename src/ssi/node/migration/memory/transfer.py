@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import errno
 import os
 import socket
@@ -16,6 +15,7 @@ from typing import TypeVar
 from ssi.common.errors import ProtocolError
 from ssi.node.base.smallfiles import read_bytes, write_bytes
 from ssi.node.base.surviving import surviving
+from ssi.node.base.threads import Threads
 from ssi.node.migration.memory import pages
 from ssi.node.migration.memory.pages import Received
 
@@ -93,7 +93,7 @@ async def alone(
 ) -> T:
     """Run blocking `work` in a thread of its own; cancellation shuts the connection down."""
     connection.setblocking(True)
-    with concurrent.futures.ThreadPoolExecutor(1, "move") as thread:
+    with Threads(1, "move") as thread:
         try:
             return await asyncio.get_running_loop().run_in_executor(
                 thread, work, connection, directory

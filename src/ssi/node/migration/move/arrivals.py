@@ -129,6 +129,7 @@ class Arrivals:
         if not move.isalnum():
             raise SsiError(f"a move called {move!r:.60}")
         self._rpc.check_stays()
+        self._criu.check_threads(1 + len(request.descendants))  # the next steps need threads, too
         await self._criu.learn_kernel()
         self._criu.check_instructions(request.instructions, call.node, self._rpc.node)
         lazy = request.mode == TransferMode.LATER

@@ -128,6 +128,7 @@ class Criu:
     list_instructions = staticmethod(cpu.list_instructions)
     check_instructions = staticmethod(cpu.check_instructions)
     check_capacity = staticmethod(capacity.check)
+    check_threads = staticmethod(room.check_threads)
     check_room = staticmethod(room.check_room)
     listen = staticmethod(landing.Landing)
     connect = staticmethod(landing.connect)

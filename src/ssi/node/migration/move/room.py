@@ -27,14 +27,19 @@ def _check_limit(name: str, needed: int) -> None:
         raise CannotMove(f"the target's {name} is below {needed}", number=errno.EAGAIN)
 
 
+def check_threads(count: int) -> None:
+    """Raise CannotMove if so many further threads do not fit here."""
+    present = int(read_text("/proc/loadavg").split()[3].partition("/")[2])
+    _check_limit("kernel.threads-max", present + count + SPARE_THREADS)
+
+
 def check_room(pids: Collection[int], directory: Path) -> None:
     """Raise CannotMove if the threads or the mappings in these images do not fit here."""
     threads = list_threads(directory)
     for thread in threads:
         if thread not in pids and not is_ending(thread):
             raise CannotMove(f"the ID of its thread {thread} is taken there", number=errno.EEXIST)
-    present = int(read_text("/proc/loadavg").split()[3].partition("/")[2])
-    _check_limit("kernel.threads-max", present + len(threads) + SPARE_THREADS)
+    check_threads(len(threads))
     for pid in pids:
         (memory,) = CriuImage(directory / f"mm-{pid}.img").entries
         _check_limit("vm.max_map_count", len(memory.texts(_MAPPINGS)) + SPARE_MAPPINGS)
