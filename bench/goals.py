@@ -119,7 +119,13 @@ _BENCHES = [
             Goal("process of 100 MB: `migrate -w`, pages", "TCP copy into memory", least=0.8),
         ],
     ),
-    Bench("family", [Goal("a family of 10 moves to another node: frozen", most=1.5)]),
+    Bench(
+        "family",
+        [
+            Goal("a family of 10 moves to another node: frozen", most=1.5),
+            Goal("a family of 10 moves home: frozen", most=1.5),
+        ],
+    ),
     Bench(
         "drain",
         [

@@ -39,6 +39,7 @@ from ssi.node.process.orders import is_final
 from ssi.node.process.stops import Stops
 
 REAPED_S = 3.0
+REPORTED_S = 0.1
 
 
 class Child(Record):
@@ -183,23 +184,28 @@ class Family:
         ended = [pid for pid in others if pid in ghosts or kernel.is_ending(pid)]
         if not ended:
             return []
-        unordered = set(ended)
+        async with self._awake(above):
+            await self._reap(above, ended)
+        return [pid for pid in ended if kernel.exists(pid) and not await self._is_needed(pid)]
+
+    async def _reap(self, above: Cell[Ghost], children: Collection[int]) -> None:
+        """Have a ghost reap each of these children when it has ended, and wait for that."""
+        kernel, unordered = self._kernel, set(children)
 
         def reap() -> bool:
             for pid in [one for one in unordered if kernel.read_zombie(one) is not None]:
                 unordered.remove(pid)
                 self._ghosts.apply(above, life.on_reap, pid)
-            return not any(map(kernel.exists, ended))
+            return not any(map(kernel.exists, children))
 
-        async with self._awake(above):
-            await wait_until(reap, timeout_s=REAPED_S)
-        return [pid for pid in ended if kernel.exists(pid) and not await self._is_needed(pid)]
+        await wait_until(reap, timeout_s=REAPED_S)
 
     async def dismiss(self, first: int, pids: Collection[int]) -> None:
         """Kill the ghosts or copies of descendants unreported, and wait until they are gone."""
         above, kernel = self._ghosts.find(first), self._kernel
         present = [pid for pid in pids if kernel.exists(pid) or self._ghosts.find(pid)]
         children = [pid for pid in present if kernel.parent_of(pid) == first]
+        ghosts = list(filter(None, map(self._ghosts.find, present)))
         for pid in present:
             if above and pid in children:
                 self._ghosts.apply(above, life.on_drop, pid)
@@ -207,15 +213,14 @@ class Family:
                 self._ghosts.dismiss(ghost)
             else:
                 kernel.kill(pid)
-
-        def is_gone() -> bool:
-            for pid in children:
-                if above and kernel.exists(pid) and kernel.read_zombie(pid) is not None:
-                    self._ghosts.apply(above, life.on_reap, pid)
-            return not any(map(kernel.exists, present))
-
         async with self._awake(above) if above and children else contextlib.nullcontext():
-            await wait_until(is_gone, timeout_s=REAPED_S)
+            # Usually `above` reports each end, and is told to reap. Polls would only delay that.
+            await self._ghosts.wait_for(
+                lambda: all(ghost.now.is_gone for ghost in ghosts), timeout_s=REPORTED_S
+            )
+            if above:
+                await self._reap(above, children)
+            await wait_until(lambda: not any(map(kernel.exists, present)), timeout_s=REAPED_S)
         # A remnant ends with its last child.
         if above and children and above.now.kind is GhostKind.REMNANT and above.now.users.gone:
             await wait_until(lambda: not self._is_left(first), timeout_s=REAPED_S)

@@ -215,7 +215,8 @@ class Ghosts(Driver[Ghost]):
                 self.apply(ghost, life.on_alone)
 
     def _take_child(self, ghost: Cell[Ghost], pid: int, status: int) -> None:
-        is_child = self._kernel.parent_of(pid) == ghost.now.pid  # a ghost could name any process
+        # A ghost could name any process.
+        is_child = pid not in ghost.now.dropped and self._kernel.parent_of(pid) == ghost.now.pid
         if is_child and os.WIFSTOPPED(status) and (stops := self._kernel.read_stops(pid)):
             self.apply(ghost, life.on_child_stop, pid, status, stops.count)
         else:

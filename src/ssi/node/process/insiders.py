@@ -32,6 +32,8 @@ class Insiders:
         self.first = first
         self.is_tree = is_tree
         self._maps: dict[int, bytes] = {}
+        self.on_root: set[tuple[str, str]] = set()
+        """The mapped files that have been found on the root, by device and path."""
 
     def look_again(self) -> Insiders:
         return Insiders(self.first, is_tree=self.is_tree)

@@ -9,7 +9,6 @@ import fcntl
 import os
 import signal
 from collections.abc import Collection
-from pathlib import Path
 
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import join_masks, kill, list_userland, read_stat, read_status
@@ -77,9 +76,11 @@ def parent_of(pid: int) -> int:
 def list_children(parent: int) -> list[int]:
     """Return the children here of a process of this node, of all its threads."""
     found: list[int] = []
-    for path in Path(f"/proc/{parent}/task").glob("*/children"):
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            found += map(int, read_text(path).split())
+    ended = contextlib.suppress(FileNotFoundError, ProcessLookupError)
+    with ended:
+        for thread in os.listdir(f"/proc/{parent}/task"):
+            with ended:
+                found += map(int, read_text(f"/proc/{parent}/task/{thread}/children").split())
     return found
 
 

@@ -204,10 +204,11 @@ class Pidfds(Owner):
 
 def find_watchers(pid: int, inside: Insiders) -> Iterator[int]:
     """Yield the outsiders that have one of the kernel's own pidfds of `pid`."""
+    ssid = os.getpid()
     for name, holders in inside.outside.items():
         if name.startswith(_NATIVE):
-            found = {other for other, fd in holders if _pid_of(other, fd) == pid}
-            yield from sorted(found - {os.getpid()})
+            found = {other for other, fd in holders if other != ssid and _pid_of(other, fd) == pid}
+            yield from sorted(found)
 
 
 def _unpack(handle: int) -> tuple[int, int]:

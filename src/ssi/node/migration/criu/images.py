@@ -157,7 +157,7 @@ class CriuImage:
     def __init__(self, path: Path) -> None:
         """Read the image; raises OSError, ProtocolError."""
         self._path = path
-        data = read_bytes(path)
+        self._saved = data = read_bytes(path)
         if len(data) < 2 * _WORD.size or _WORD.unpack_from(data)[0] != COMMON_MAGIC:
             raise ProtocolError(f"{path.name} is no image of CRIU's")
         self._head = data[: 2 * _WORD.size]
@@ -169,7 +169,10 @@ class CriuImage:
             self.entries.append(Fields(body))
 
     def save(self) -> None:
-        write_bytes(self._path, self._head + b"".join(entry.dump_entry() for entry in self.entries))
+        data = self._head + b"".join(entry.dump_entry() for entry in self.entries)
+        if data != self._saved:
+            write_bytes(self._path, data)
+            self._saved = data
 
 
 def read(directory: Path, names: str) -> Iterator[Fields]:

@@ -35,6 +35,7 @@ BY_HANDLE = "/.ssi-handle:"
 _REMAPS = "remap-fpath.img"
 _REMAP_OF, _REMAP_BY, _REMAP_TYPE = 1, 2, 3
 _LINKED, _GHOST = 0, 1
+_MODE = 10
 _PROGRAM, _MAPPINGS = 12, 14
 _BEGIN = 1
 _END = 2
@@ -89,17 +90,27 @@ def add_inodes(pids: Sequence[int], directory: Path) -> None:
 
     CRIU would go by the size, which other processes may change, and another file may have.
     """
-    links, root = list_links(pids, directory), SYSROOT.stat().st_dev
-    for entry in edit(directory, "files.img"):
-        if not entry.has(REGULAR) or not (link := links.get(entry.number(FILE_ID))):
-            continue
-        status = Path(link).stat()
-        if status.st_dev != root or not stat.S_ISREG(status.st_mode):
-            continue
-        for file in entry.inner(REGULAR):
-            if not file.text(NAME).startswith(BY_HANDLE.encode()):
-                file.set(NAME, f"/{BY_INODE}{status.st_ino}".encode() + file.text(NAME))
-                file.drop(SIZE)
+    files, root = CriuImage(directory / "files.img"), SYSROOT.stat().st_dev
+    left = {entry.number(FILE_ID): entry for entry in files.entries if _is_regular(entry)}
+    for pid in pids:
+        if not left:
+            break  # forks have the same files
+        for number, link in _list_links(pid, directory).items():
+            if (entry := left.pop(number, None)) and (status := Path(link).stat()).st_dev == root:
+                _add_inode(entry, status.st_ino)
+    files.save()
+
+
+def _is_regular(entry: Fields) -> bool:
+    """CRIU has entries of that type for devices and directories, too."""
+    return stat.S_ISREG(Fields(entry.text(REGULAR)).number(_MODE))
+
+
+def _add_inode(entry: Fields, inode: int) -> None:
+    for file in entry.inner(REGULAR):
+        if not file.text(NAME).startswith(BY_HANDLE.encode()):
+            file.set(NAME, f"/{BY_INODE}{inode}".encode() + file.text(NAME))
+            file.drop(SIZE)
 
 
 def _list_unlinked(pid: int) -> dict[str, int]:

@@ -445,14 +445,14 @@ def _find_mappings(pid: int, inside: Insiders) -> Iterator[str]:
     seen = set()
     for line in os.fsdecode(inside.read_maps(pid)).splitlines():
         found = _LINE.fullmatch(line)
-        if found is None or found[2] in seen:
+        if found is None or found[2] in seen or (found[1], found[2]) in inside.on_root:
             continue
         seen.add(path := found[2])
         if _SYSV.match(path):
             yield "the process shares System V memory"
-        elif not path.startswith(("/dev/zero", "/memfd:")) and not _is_mapped_from_root(
-            found[1], path
-        ):
+        elif _is_mapped_from_root(found[1], path):
+            inside.on_root.add((found[1], path))
+        elif not path.startswith(("/dev/zero", "/memfd:")):
             yield f"the process has mapped a file that is this node's own: {path}"
 
 

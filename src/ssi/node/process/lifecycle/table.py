@@ -78,7 +78,7 @@ def step(record: R, event: Callable[[R], R], boots: Boots | None) -> tuple[R, li
         effects.append(Do.REMOVE)
     elif Do.SAVE not in effects and after.dump() != record.dump():
         effects.insert(0, Do.SAVE)
-    return dataclasses.replace(after, effects=()), effects
+    return dataclasses.replace(after, effects=()) if after.effects else after, effects
 
 
 class Cell(Generic[R]):
