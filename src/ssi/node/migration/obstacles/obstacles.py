@@ -278,7 +278,9 @@ def list_obstacles(
             inside = inside.look_again()
             if is_ending(pid) or pid not in inside.pids:
                 raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from error
-    return ["the open files of the process change all the time"]
+            reason = f"the process cannot be inspected: {error}"
+    # A busy server may close a connection during each look. Its frozen look decides.
+    return [reason] if usual.tracer else []
 
 
 def _inspect(pid: int, usual: Usual, inside: Insiders, *, to_leave: bool) -> list[str]:

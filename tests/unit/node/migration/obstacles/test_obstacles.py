@@ -328,4 +328,16 @@ threading.Thread(target=reuse, daemon=True).start()"""
     with running(code) as process:
         for _ in range(20):
             found = list_obstacles(process.pid, usual())
-            assert all(one.startswith(("descriptor ", "the open files")) for one in found), found
+            assert all(one.startswith("descriptor ") for one in found), found
+
+
+def test_files_that_change_at_each_look_are_left_to_the_frozen_look() -> None:
+    def read_closed(pid, _):
+        return [os.readlink(f"/proc/{pid}/fd/999")]
+
+    with running("") as process:
+        assert list_obstacles(process.pid, usual(), read_closed) == []
+        frozen = Usual(usual().namespaces, usual().filters, tracer=1)
+        [reason] = list_obstacles(process.pid, frozen, read_closed)
+    assert reason.startswith("the process cannot be inspected: ")
+    assert "/fd/999" in reason
