@@ -9,6 +9,8 @@ import pytest
 
 from ssi.host.build import installer
 from ssi.host.cluster.client.access import HostAccess
+from ssi.host.cluster.disks.maintenance import replay_journals
+from ssi.host.cluster.liveness import is_alive
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.disk import copy_disk
 from ssi.monitor.actions import Action, ActionKind, perform
@@ -244,6 +246,20 @@ def test_a_root_of_another_version_is_renewed_once_for_all_tests(builder):
             used.append((cluster.directory / "root.img").readlink())
             assert sh(cluster.node(1), "hostname") == "node1\n"
     assert used[0] == used[1] != old
+
+
+def test_machines_read_a_prepared_root_whose_node_was_killed(builder):
+    image = builder.person.home / "killed.img"
+    with started(builder, 1) as cluster:
+        cluster.run(1, "sh", "-c", "echo late | dd of=/etc/late conv=fsync")
+        cluster.crash(1)
+        with cluster._calling("start"):
+            wait_until(lambda: not is_alive(ClusterPlace(cluster.number)), "the cluster ends")
+            replay_journals(ClusterPlace(cluster.number))
+        copy_disk(cluster.directory / "root.img", image)
+    image.chmod(0o644)
+    with started(builder, 1, *SEPARATE, "-r", str(image)) as cluster:
+        assert sh(cluster.node(1), "cat /etc/late") == "late\n"
 
 
 def test_kept_machines_start_only_as_machines(builder):

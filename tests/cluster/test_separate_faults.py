@@ -2,11 +2,14 @@
 """Each fault has its effect on separate machines, finds a bug, or says why it cannot."""
 
 import itertools
+import os
+import signal
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from ssi.testing import CommandFailed, FaultWarning, SsiError
+from ssi.testing import CommandFailed, FaultWarning, SsiError, wait_until
 from ssi.testing.schedule import KINDS, plan_steps
 from support.clusters import started
 
@@ -182,6 +185,41 @@ def test_faults_hold_across_a_boot(machines):
     b.boot()
     b.run("dd", "of=/var/lib/g", "conv=fsync", input="x")
     assert machines.ssi("fault") == "no faults\n"
+
+
+def test_a_fault_is_refused_until_a_booting_machine_can_have_it(machines):
+    b, refusals = machines.node(2), set()
+
+    def read_skew():
+        try:
+            with b.skewed(86400):
+                return int(b.run("date", "+%s").stdout) - time.time()
+        except SsiError as error:
+            refusals.add(str(error))
+            return None
+
+    b.crash()
+    with ThreadPoolExecutor(1) as pool:
+        booting = pool.submit(b.boot)
+        assert wait_until(read_skew, "the fault begins") > 86000
+        booting.result()
+    assert any("node2 boots or leaves" in text for text in refusals), refusals
+
+
+def test_a_fault_that_a_dying_machine_misses_is_an_error(machines):
+    b = machines.node(2)
+    kernel = machines.status()[2]["pid"]
+    os.kill(kernel, signal.SIGSTOP)
+    with ThreadPoolExecutor(1) as pool:
+        entering = pool.submit(b.skewed(86400).__enter__)
+        has_begun = bool(wait([entering], timeout=3).done)
+        os.kill(kernel, signal.SIGKILL)
+        assert not has_begun
+        with pytest.raises(SsiError, match="node2 was lost during the request"):
+            entering.result()
+    wait_until(lambda: 2 not in machines.status(), "the machine is gone")
+    b.boot()
+    assert int(b.run("date", "+%s").stdout) < time.time() + 3600
 
 
 def test_a_fault_without_effect_names_the_cause(machines):
