@@ -268,7 +268,7 @@ def list_obstacles(
     to_leave: bool = True,
 ) -> list[str]:
     """Return the obstacles of local process `pid`; raises ProcessLookupError."""
-    inside = inside or Insiders(pid)
+    inside, reason = inside or Insiders(pid), ""
     for _ in range(MAX_INSPECTIONS):
         try:
             return [*_inspect(pid, usual, inside, to_leave=to_leave), *find_more(pid, inside)]
