@@ -20,6 +20,7 @@ import stat
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from ssi.node.base import cgroups, features, marks
@@ -268,33 +269,61 @@ def list_obstacles(
     to_leave: bool = True,
 ) -> list[str]:
     """Return the obstacles of local process `pid`; raises ProcessLookupError."""
-    inside, reason = inside or Insiders(pid), ""
-    for _ in range(MAX_INSPECTIONS):
-        try:
-            return [*_inspect(pid, usual, inside, to_leave=to_leave), *find_more(pid, inside)]
-        except OSError as error:
-            if error.errno not in _CHANGED and not isinstance(error, ProcessLookupError):
-                raise
-            inside = inside.look_again()
-            if is_ending(pid) or pid not in inside.pids:
-                raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from error
-            reason = f"the process cannot be inspected: {error}"
+    inside, change = inside or Insiders(pid), None
+    found: list[str] = []
+    for left in reversed(range(MAX_INSPECTIONS)):
+        found, change = [], None
+        for find in _list_finders(pid, usual, inside, find_more, to_leave=to_leave):
+            try:
+                found += find()
+            except OSError as error:
+                if error.errno not in _CHANGED and not isinstance(error, ProcessLookupError):
+                    raise
+                change = error
+                if left:  # the last look goes on, to find the obstacles that last
+                    break
+        if not change:
+            break
+        inside = inside.look_again()
+        if is_ending(pid) or pid not in inside.pids:
+            raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from change
     # A busy server may close a connection during each look. Its frozen look decides.
-    return [reason] if usual.tracer else []
-
-
-def _inspect(pid: int, usual: Usual, inside: Insiders, *, to_leave: bool) -> list[str]:
-    found = [*find_confinements(pid, usual), *_find_states(pid, usual)]
-    if _inode(f"/proc/{pid}/ns/mnt") in usual.namespaces["mnt"] and _root_of(pid) == "/":
-        # Otherwise the paths of the process mean other files to ssid.
-        found += [*_find_directory(pid), *_find_descriptors(pid, inside, to_leave=to_leave)]
-        found += [*_find_mappings(pid, inside), *links.find_obstacles(pid, inside)]
-    found += [*unsupported.find_obstacles(pid, inside), *sharing.find_obstacles(pid, inside)]
-    found += datagrams.find_obstacles(pid, inside, is_frozen=bool(usual.tracer))
-    if inside.is_tree:
-        found += [*shape.find_obstacles(pid, inside), *terminals.find_obstacles(pid, inside)]
-        found += servers.find_obstacles(pid, inside)
+    if change and usual.tracer:
+        found.append(f"the process cannot be inspected: {change}")
     return list(dict.fromkeys(found))
+
+
+def _list_finders(
+    pid: int,
+    usual: Usual,
+    inside: Insiders,
+    find_more: Callable[[int, Insiders], Iterable[str]],
+    *,
+    to_leave: bool,
+) -> Iterator[Callable[[], Iterable[str]]]:
+    """Yield the parts of one look. Each returns obstacles, or raises OSError."""
+    yield partial(find_confinements, pid, usual)
+    yield partial(_find_states, pid, usual)
+    if _has_usual_paths(pid, usual):
+        yield partial(_find_directory, pid)
+        yield partial(_find_descriptors, pid, inside, to_leave=to_leave)
+        yield partial(_find_mappings, pid, inside)
+        yield partial(links.find_obstacles, pid, inside)
+    yield partial(unsupported.find_obstacles, pid, inside)
+    yield partial(sharing.find_obstacles, pid, inside)
+    yield partial(datagrams.find_obstacles, pid, inside, is_frozen=bool(usual.tracer))
+    if inside.is_tree:
+        for module in shape, terminals, servers:
+            yield partial(module.find_obstacles, pid, inside)
+    yield partial(find_more, pid, inside)
+
+
+def _has_usual_paths(pid: int, usual: Usual) -> bool:
+    """Return whether a process's paths mean the same files to ssid."""
+    try:
+        return _inode(f"/proc/{pid}/ns/mnt") in usual.namespaces["mnt"] and _root_of(pid) == "/"
+    except (FileNotFoundError, ProcessLookupError):
+        return True  # the process is ending, which the next part of the look reports
 
 
 def _inode(path: str) -> int:

@@ -341,3 +341,13 @@ def test_files_that_change_at_each_look_are_left_to_the_frozen_look() -> None:
         [reason] = list_obstacles(process.pid, frozen, read_closed)
     assert reason.startswith("the process cannot be inspected: ")
     assert "/fd/999" in reason
+
+
+def test_a_lasting_obstacle_is_named_although_files_change_at_each_look() -> None:
+    def read_closed(pid, _):
+        return [os.readlink(f"/proc/{pid}/fd/999")]
+
+    with running("import os; os.chdir('/proc/self/fd')") as process:
+        lasting = list_obstacles(process.pid, usual())
+        assert lasting
+        assert list_obstacles(process.pid, usual(), read_closed) == lasting
