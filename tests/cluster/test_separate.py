@@ -151,6 +151,13 @@ def test_a_command_has_a_user_and_binary_output(machines):
         a.run("true", user="nemo")
 
 
+@pytest.mark.parametrize("command", ["where_pid 1", "clusternode_shutdown 1"])
+def test_a_command_of_the_single_image_refuses(machines, command):
+    refused = machines.node(1).run(*command.split(), check=False)
+    assert refused.returncode
+    assert "this is a separate machine" in refused.stderr
+
+
 def test_a_report_has_the_logs_since_the_first_boot(machines):
     a = machines.node(1)
     sh(a, "cd /var/log; echo early >a.log; touch -r /etc/hostname a.log")

@@ -21,6 +21,7 @@ from ssi.common.changes import Changes
 from ssi.node.base.listening import open_listener
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
+from ssi.node.daemon.applets import every  # noqa: F401 - declares the applets
 from ssi.node.daemon.applets.command import Invocation, serve_applets
 from ssi.node.userland.local import Applet, LocalServer
 
@@ -121,7 +122,8 @@ def serving(
     server = LocalServer(open_listener(directory))
     cluster = cluster or SmallCluster(1, 2)
     settings = types.SimpleNamespace(cluster="small", addresses=(CLUSTER_ADDRESS,))
-    parts = cast("Any", (settings, cluster, None, space, None, None, None, None))
+    image = types.SimpleNamespace(space=space, leveller=None)
+    parts = cast("Any", (settings, cluster, None, space, None, None, None, image))
     serve_applets(server, functools.partial(Invocation, *parts))
     for name, applet in applets.items():
         server.serve(name, applet)

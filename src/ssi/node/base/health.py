@@ -12,6 +12,7 @@ import contextlib
 import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
 
 from ssi.common.hostmessages import Heartbeat
 from ssi.node.base.hostline import HostLine
@@ -27,6 +28,9 @@ WELL_S = 10.0
 """A service has recovered when it has run for this time since its last start."""
 
 DRAIN_S = 2.0
+
+STARTS = Path("/run/ssid.starts")
+"""A line for each start of this daemon since it last came up; see /sbin/ssi-node."""
 
 _failures: dict[str, tuple[str, float]] = {}
 """A line about the last error of each failed service, and until when the line is reported."""

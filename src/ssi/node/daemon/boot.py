@@ -23,6 +23,7 @@ from ssi.common.hostmessages import (
     Vote,
 )
 from ssi.node.base import firewall
+from ssi.node.base.health import STARTS
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.pids import claim_range, maintain_range
 from ssi.node.base.settings import MIRROR, Settings
@@ -41,10 +42,6 @@ logger = logging.getLogger(__name__)
 
 COROSYNC_S = 60.0
 DLM_S, DLM_TOKENS = 40.0, 10
-
-
-STARTS = Path("/run/ssid.starts")
-"""A line for each start of this daemon since it last came up; see /sbin/ssi-node."""
 
 
 class Boot:

@@ -22,7 +22,8 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.members import Members
 from ssi.node.cluster.state.state import State
 from ssi.node.daemon import withdrawal
-from ssi.node.daemon.applets.command import Invocation, serve_applets
+from ssi.node.daemon.applets import every  # noqa: F401 - declares the applets
+from ssi.node.daemon.applets.command import Invocation, SingleImage, serve_applets
 from ssi.node.daemon.boot import Boot
 from ssi.node.daemon.leave import leave
 from ssi.node.daemon.shared import Shared
@@ -123,16 +124,16 @@ async def run(  # noqa: PLR0915 - only wiring
                 settings,
                 cluster,
                 ics,
-                space,
-                leveller,
+                space.table,
                 supervisor,
                 drain.endings,
                 members,
+                SingleImage(space, leveller),
             ),
         )
         clocks = Clocks(cluster, ics, is_virtual=settings.is_virtual)
         testbed = TestBed(settings.data, host, cluster, clocks)
-        Feed(settings.interface, cluster, ics, space, local)
+        Feed(settings.interface, cluster, ics, space.table, local)
 
         async def open_node() -> None:
             async with asyncio.TaskGroup() as services:

@@ -12,7 +12,7 @@ import time
 from ssi.common.errors import SsiError
 from ssi.common.hostmessages import Going, PhaseReached, RootClean, Trouble
 from ssi.node.base.hostline import HostLine
-from ssi.node.base.processes import find_process, kill, list_exiting, list_userland
+from ssi.node.base.processes import find_process, kill, list_userland
 from ssi.node.base.smallfiles import read_record
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster import dlm
@@ -20,10 +20,10 @@ from ssi.node.objects.ipc import device as segments
 from ssi.node.porter import program
 from ssi.node.process.listener import Listener
 from ssi.node.userland import root
+from ssi.node.userland.ending import end_userland, kill_users, list_users
 
 logger = logging.getLogger(__name__)
 
-USERS_S = 3.0
 STEP_S = 5.0
 UNMOUNT_S = 20.0
 """A busy node needs seconds to write its data and to give back its locks."""
@@ -35,11 +35,6 @@ PAGES = "ssi-pages"
 (native/criu/preload.c)."""
 PAGES_S = 8.0
 """Within the host's deadline. A process that has not fetched its memory by then dies."""
-
-
-def _signal(pids: list[int], number: int) -> None:
-    for pid in pids:
-        kill(pid, number)
 
 
 def _kill_porter() -> bool:
@@ -58,33 +53,10 @@ def _has_pages() -> bool:
     return False
 
 
-def _list_users() -> list[int]:
-    """Return the processes that may use the root. An exiting process needs the porter."""
-    return [*list_userland(), *list_exiting()]
-
-
-def _kill_users() -> bool:
-    """Kill the userland's processes, which may have forked meanwhile; False if none is left."""
-    pids = _list_users()
-    _signal(pids, signal.SIGKILL)
-    return bool(pids)
-
-
-async def end_userland() -> None:
-    """End every process of the userland: SIGTERM and SIGHUP, then SIGKILL."""
-    pids = _list_users()
-    _signal(pids, signal.SIGTERM)
-    _signal(pids, signal.SIGHUP)  # interactive shells ignore SIGTERM
-    _signal(pids, signal.SIGCONT)
-    if not await wait_until(lambda: not _list_users(), timeout_s=USERS_S):
-        logger.warning("killing %s", _list_users())
-        await wait_until(lambda: not _kill_users(), timeout_s=STEP_S)
-
-
 async def _end_writing() -> bool:
     """Make the root read-only; False if some writer does not end."""
     for _ in range(round(STEP_S / AGAIN_S)):
-        _kill_users()
+        kill_users()
         try:
             await root.make_read_only()
         except SsiError as error:
@@ -100,7 +72,7 @@ async def _give_up_root(timeout_s: float) -> bool:
     until_s = time.monotonic() + timeout_s
     while True:
         failure = ""
-        _kill_users()
+        kill_users()
         try:
             await root.leave_root()
         except SsiError as error:
@@ -108,7 +80,7 @@ async def _give_up_root(timeout_s: float) -> bool:
         if await root.wait_unmounted(timeout_s=AGAIN_S):
             return await wait_until(lambda: not dlm.has_lockspace(), timeout_s=timeout_s)
         if time.monotonic() > until_s:
-            logger.warning("%s; processes left: %s", failure or "still mounted", _list_users())
+            logger.warning("%s; processes left: %s", failure or "still mounted", list_users())
             return False
 
 

@@ -29,23 +29,25 @@ from ssi.node.cluster.clocks import Clocks
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.members import Members
-from ssi.node.daemon.applets.command import HANDLERS, Invocation, serve_applets
-from ssi.node.daemon.boot import STARTS
-from ssi.node.daemon.leave import end_userland
-from ssi.node.migration.space import ProcessSpace
+from ssi.node.daemon.applets import alone  # noqa: F401 - declares the applets
+from ssi.node.daemon.applets.command import NO_IMAGE, Invocation, serve_applets
+from ssi.node.porter.porter import Porter
+from ssi.node.process.device import Device
+from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.supervision import ServiceSupervisor
+from ssi.node.process.wiring import ProcessTable
 from ssi.node.services.drain.ended import Endings
 from ssi.node.services.feed.feed import Feed
 from ssi.node.services.init.services import InitServices
 from ssi.node.services.init.shutdown import ShutdownDriver
-from ssi.node.services.leveller.service import Leveller
-from ssi.node.services.mounts.commands import PLAIN
+from ssi.node.services.mounts.words import PLAIN
 from ssi.node.services.sysctl import apply_settings
 from ssi.node.services.testbed.equipment import add_swap, equip_separate
 from ssi.node.services.testbed.service import TestBed
 from ssi.node.userland import root
 from ssi.node.userland.command import forget_orphans
 from ssi.node.userland.commands import Commands
+from ssi.node.userland.ending import end_userland
 from ssi.node.userland.launcher import Launcher, check_program
 from ssi.node.userland.local import LocalRequest, LocalServer, Output
 from ssi.node.userland.logs import kernellog
@@ -54,20 +56,6 @@ from ssi.node.userland.stdio import resize_console
 from ssi.node.userland.streamline import StreamLine
 
 logger = logging.getLogger(__name__)
-
-APPLETS = {
-    "api-processes",
-    "clusternode_num",
-    "halt",
-    "journalctl",
-    "poweroff",
-    "reboot",
-    "runlevel",
-    "servicenodes",
-    "shutdown",
-    "systemctl",
-    "telinit",
-}
 
 _PR_SET_MM, _ARG_START, _ARG_END = 35, 8, 9
 _NAME = ctypes.create_string_buffer(b"ssid")
@@ -84,7 +72,7 @@ def _rename() -> None:
 async def _decline(request: LocalRequest, _: Output) -> int:
     if request.name in {"mount", "umount"}:
         return PLAIN
-    raise SsiError("this is a separate machine, and the command needs a single system image")
+    raise SsiError(NO_IMAGE)
 
 
 async def _boot(
@@ -101,7 +89,7 @@ async def _boot(
     for step in cluster.before_up:
         await step()
     await cluster.rise()
-    STARTS.unlink(missing_ok=True)
+    health.STARTS.unlink(missing_ok=True)
 
 
 async def _leave(host: HostLine, init: InitServices, how: str) -> None:
@@ -131,17 +119,16 @@ async def run(
         ics.open_loopback(group)
         host.on(Key, lambda message: ics.set_key(message.key))
         cluster.on_change.append(lambda _, now: ics.set_members(now.view))
-        # The services look processes up in this space, which is never opened, and stays empty.
-        space = ProcessSpace(settings, cluster, ics, launcher)
-        supervisor = ServiceSupervisor(cluster, space.rpc, space.locator, launcher, ics)
+        # The services look processes up in this table, which stays empty. Its porter never runs.
+        porter = Porter(cluster, ics)
+        table = ProcessTable(cluster, ics, launcher, porter, Device(porter), LocalKernel())
+        supervisor = ServiceSupervisor(cluster, table.rpc, table.locator, launcher, ics)
         init = InitServices(cluster, supervisor, settings.console, ics)
-        local = LocalServer(listener, prepare=cluster.wait_known)
-        parts = Leveller(cluster, ics, space), supervisor, Endings(ics, space.rpc), members
-        serve_applets(local, partial(Invocation, settings, cluster, ics, space, *parts))
-        for name in HANDLERS.keys() - APPLETS:
-            local.serve(name, _decline)
+        local = LocalServer(listener, prepare=cluster.wait_known, others=_decline)
+        parts = table, supervisor, Endings(ics, table.rpc), members, None
+        serve_applets(local, partial(Invocation, settings, cluster, ics, *parts))
         testbed = TestBed(settings.data, host, cluster, Clocks(cluster, ics, is_virtual=True))
-        Feed(settings.interface, cluster, ics, space, local)
+        Feed(settings.interface, cluster, ics, table, local)
         for service in (
             kernellog.follow(log, at_end=restarted),
             health.beat(host),

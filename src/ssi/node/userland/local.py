@@ -244,9 +244,17 @@ class LocalServer:
     """Serves the applets to all programs of the userland."""
 
     def __init__(
-        self, listener: socket.socket, *, prepare: Callable[[], Awaitable[object]] | None = None
+        self,
+        listener: socket.socket,
+        *,
+        prepare: Callable[[], Awaitable[object]] | None = None,
+        others: Applet | None = None,
     ) -> None:
-        """`prepare` is awaited before each applet: a daemon that has just started knows little."""
+        """`prepare` is awaited before each applet: a daemon that has just started knows little.
+
+        `others` answers the names that have no applet.
+        """
+        self._others = others
         self._prepare = prepare
         self._listener = listener
         self._applets: dict[str, Applet] = {}
@@ -333,7 +341,7 @@ class LocalServer:
     async def _run(self, request: LocalRequest, output: Output) -> int:
         """Run the applet; return its status."""
         name = request.name
-        applet = self._applets.get(name)
+        applet = self._applets.get(name, self._others)
         if applet is None:
             await output.error(f"{name}: the node daemon knows no such command\n")
             return NOT_FOUND

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """How an applet is declared: a function of an Invocation, under `@command` or `@applet`.
 
-This package's __init__.py imports each module that declares applets. A command's arguments are
+The module `every` imports each module that declares applets. A command's arguments are
 parsed for a caller elsewhere, by an argparse that neither prints nor exits.
 """
 
@@ -12,22 +12,35 @@ import dataclasses
 import functools
 import json
 from collections.abc import Awaitable, Callable
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
-from ssi.common.errors import Denied, UsageError
+from ssi.common.errors import Denied, SsiError, UsageError
 from ssi.node.base.settings import Settings
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.members import Members
 from ssi.node.cluster.state.view import View
-from ssi.node.migration.space import ProcessSpace
 from ssi.node.process.supervision import ServiceSupervisor
+from ssi.node.process.wiring import ProcessTable
 from ssi.node.services.drain.ended import Endings
-from ssi.node.services.leveller.service import Leveller
 from ssi.node.userland.local import LocalRequest, LocalServer, Output
+
+if TYPE_CHECKING:  # a separate machine boots sooner without these
+    from ssi.node.migration.space import ProcessSpace
+    from ssi.node.services.leveller.service import Leveller
+
+NO_IMAGE = "this is a separate machine, and the command needs a single system image"
 
 COMMIT_S = 10.0
 """How long an applet waits for a change of the replicated state."""
+
+
+@dataclasses.dataclass(slots=True)
+class SingleImage:
+    """The parts of ssid that a separate machine lacks."""
+
+    space: ProcessSpace
+    leveller: Leveller
 
 
 @dataclasses.dataclass(slots=True)
@@ -37,11 +50,11 @@ class Invocation:
     settings: Settings
     cluster: Cluster
     ics: Ics
-    space: ProcessSpace
-    leveller: Leveller
+    table: ProcessTable
     supervisor: ServiceSupervisor
     endings: Endings
     ring: Members
+    image: SingleImage | None
     request: LocalRequest
     output: Output
     options: argparse.Namespace
@@ -50,6 +63,20 @@ class Invocation:
     def view(self) -> View:
         """The present view."""
         return self.cluster.state.view
+
+    @property
+    def space(self) -> ProcessSpace:
+        return self.require_image().space
+
+    @property
+    def leveller(self) -> Leveller:
+        return self.require_image().leveller
+
+    def require_image(self) -> SingleImage:
+        """Raises SsiError on a separate machine."""
+        if self.image is None:
+            raise SsiError(NO_IMAGE)
+        return self.image
 
     async def emit(self, value: object, text: str, indent: int | None = None) -> int:
         """Write `value` for --json, else `text`; return the status 0."""

@@ -121,6 +121,7 @@ async def _plan(call: Invocation, how: str, moment: float, text: str) -> None:
 @command("clusternode_shutdown", "Shut one node down in order; for root.", add_node, json=True)
 async def _shut_node_down(call: Invocation) -> int:
     """Return when the node has left."""
+    call.require_image()
     check_root(call.request.uid, "shut a node down")
     node = parse_node(call.options.node)
     view = call.view

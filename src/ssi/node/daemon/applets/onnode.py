@@ -303,7 +303,7 @@ def _add_arguments(parser: AppletParser) -> None:
 @command("fast", f"Run CMD on {LEAST} {AS_HERE}", _add_arguments)
 @applet("place")
 async def _onnode(call: Invocation) -> int:
-    onnode = Onnode(call.cluster, call.ics, call.space.table, call.leveller)
+    onnode = Onnode(call.cluster, call.ics, call.table, call.leveller)
     if call.request.name == "place":
         return await onnode.place(call.request, call.output)
     return await onnode.run(call.request, call.output, call.options)

@@ -22,10 +22,10 @@ async def _list_here(call: Invocation) -> int:
     everything = call.request.argv[1:] == ("--all",)
 
     def is_hidden(pid: int) -> bool:
-        return pid == call.request.pid or call.space.locator.only_holds_pid(pid)
+        return pid == call.request.pid or call.table.locator.only_holds_pid(pid)
 
     for row in list_rows(is_hidden, everything=everything):
-        if everything or (row.pid != call.space.launcher.pid and row.ppid != os.getpid()):
+        if everything or (row.pid != call.table.launcher.pid and row.ppid != os.getpid()):
             await call.output.write(wire.encode(row))
     return 0
 

@@ -195,12 +195,6 @@ async def _show_name(call: Invocation) -> int:
     return await _emit(call, {"name": call.settings.cluster}, f"{call.settings.cluster}\n")
 
 
-@command("clusternode_num", "Print this node's number.", json=True)
-async def _show_number(call: Invocation) -> int:
-    node = call.cluster.node
-    return await _emit(call, {"node": node}, f"{node}\n")
-
-
 @command(
     "clusternode_avail",
     "Print 1 and exit with 0 if NODE is UP, else print 0 and exit with 1.",

@@ -117,7 +117,7 @@ async def _look(
     file_states, zone = await in_userland(read)
     answers = await asyncio.gather(
         *(
-            call.space.rpc.ask_all(_list_nodes(call, unit.name), ShowUnit(unit.name, processes))
+            call.table.rpc.ask_all(_list_nodes(call, unit.name), ShowUnit(unit.name, processes))
             for unit in units
         )
     )
@@ -159,7 +159,7 @@ async def _report_failure(call: Invocation, name: str) -> bool:
     runs = (demand.find_run(state, name, node) for node in demand.list_unit_nodes(state, name))
     failed = [one.node for one in runs if one and not one.ok]
     if failed:
-        shown = await call.space.rpc.ask_or(failed[0], ShowUnit(name), None)
+        shown = await call.table.rpc.ask_or(failed[0], ShowUnit(name), None)
         reason = make_printable(shown.run.status.reason) if shown else ""
         await call.output.error(
             f"Job for {name} failed on node {fold_nodes(failed)}{reason and ': '}{reason}.\n"
@@ -170,7 +170,7 @@ async def _report_failure(call: Invocation, name: str) -> bool:
 
 async def _control(call: Invocation, nodes: Sequence[int], request: ControlUnit) -> None:
     await asyncio.gather(
-        *(call.space.rpc.ask(node, request, timeout_s=FOREVER_S) for node in nodes)
+        *(call.table.rpc.ask(node, request, timeout_s=FOREVER_S) for node in nodes)
     )
 
 

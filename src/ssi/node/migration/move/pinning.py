@@ -34,10 +34,6 @@ class Pinning:
         self._locator = locator
         ics.serve(Pin.answered_by(foreign.pass_on(self._answer)))
 
-    def list_pinned(self) -> set[int]:
-        """Return the pinned processes of this node."""
-        return pins.list_pinned() | {body.pid for body in self._bodies.all if body.pinned}
-
     async def change(self, pid: int, caller: Caller, *, pinned: bool) -> None:
         """Pin or unpin a process of any node; raises CannotMove."""
         await ask_about(self._foreign, Pin(pid, caller, pinned))

@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Record
@@ -13,7 +15,6 @@ from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
-from ssi.node.services.drain.families import read_name
 
 logger = logging.getLogger(__name__)
 
@@ -29,6 +30,12 @@ class Stranded(Record):
     pid: int
     command: str
     reason: str
+
+
+def read_name(pid: int) -> str:
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return make_printable(Path(f"/proc/{pid}/comm").read_text(errors="replace").strip())
+    return ""
 
 
 def describe(process: Stranded, *, is_away: bool) -> str:

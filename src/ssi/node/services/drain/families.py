@@ -7,7 +7,6 @@ import contextlib
 from collections.abc import Collection
 from pathlib import Path
 
-from ssi.common.textfile import make_printable
 from ssi.common.tools import BIN
 from ssi.node.base.marks import read_mark
 from ssi.node.base.pids import origin_of
@@ -26,12 +25,6 @@ _HELPERS = {
     f"{BIN}/criu",
     f"{BIN}/logger",
 }
-
-
-def read_name(pid: int) -> str:
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        return make_printable(Path(f"/proc/{pid}/comm").read_text(errors="replace").strip())
-    return ""
 
 
 def _is_helper(pid: int) -> bool:

@@ -23,7 +23,8 @@ from ssi.node.cluster.ics.ics import Call, Ics, Request
 from ssi.node.cluster.state.runs import Active, Kind
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.timeline import RecordMove, Timeline
-from ssi.node.migration.space import ProcessSpace
+from ssi.node.process.pins import list_pinned
+from ssi.node.process.wiring import ProcessTable
 from ssi.node.services.engine import plan
 from ssi.node.services.feed.latest import NO_ANSWER, Answer, Latest
 from ssi.node.services.feed.sampler import Sampler
@@ -86,17 +87,17 @@ class Feed:
     """The applet api-feed, and this node's answers to the feeds of other nodes."""
 
     def __init__(
-        self, interface: str, cluster: Cluster, ics: Ics, space: ProcessSpace, server: LocalServer
+        self, interface: str, cluster: Cluster, ics: Ics, table: ProcessTable, server: LocalServer
     ) -> None:
         self._cluster = cluster
         self._ics = ics
-        self._space = space
+        self._table = table
         self._sampler = Sampler(cluster.node, interface)
         self._sampling: asyncio.Task[tuple[Usage, list[Process]]] | None = None
         self._readers: set[int] = set()
         """The processes that read a feed here; samples omit these processes."""
         ics.serve(TakeSample.answered_by(self._answer_sample))
-        space.locator.on_arrival.append(self._note_move)
+        table.locator.on_arrival.append(self._note_move)
         server.serve("api-feed", self._run)
 
     def _note_move(self, pid: int, former: int) -> None:
@@ -139,11 +140,10 @@ class Feed:
     async def _answer_sample(self, _: TakeSample, call: Call) -> Figures:
         # One thread at most, however long the root stands still.
         if self._sampling is None or self._sampling.done():
-            locator = self._space.locator
-            hidden = locator.hidden | locator.restoring | self._readers | {self._space.launcher.pid}
-            work = asyncio.to_thread(
-                self._sampler.sample, hidden, self._space.pinning.list_pinned()
-            )
+            locator = self._table.locator
+            hidden = locator.hidden | locator.restoring | self._readers | {self._table.launcher.pid}
+            pinned = list_pinned() | {body.pid for body in locator.bodies.all if body.pinned}
+            work = asyncio.to_thread(self._sampler.sample, hidden, pinned)
             self._sampling = asyncio.create_task(work)
         usage, processes = await asyncio.shield(self._sampling)
         for start in range(AT_ONCE, len(processes), AT_ONCE):

@@ -35,12 +35,10 @@ from ssi.node.services.mounts.service import (
     MountService,
     read_fstab,
 )
-from ssi.node.services.mounts.words import MOUNT, UMOUNT, FlagError, Words, parse_words
+from ssi.node.services.mounts.words import MOUNT, OWN, PLAIN, UMOUNT, FlagError, Words, parse_words
 from ssi.node.userland.root import USERLAND
 
 MISUSED, FAILED = 1, 32  # as mount(8) has them
-PLAIN, OWN = 100, 101
-"""After OWN the script says that the command has acted on one node."""
 
 
 class MountOutcome(Record):

@@ -10,6 +10,10 @@ from collections.abc import Mapping, Sequence
 from ssi.common.errors import UsageError
 from ssi.common.wire import Value
 
+PLAIN, OWN = 100, 101
+"""ssid's statuses for a command that it leaves to the real program. After OWN the script says that
+the command has acted on one node."""
+
 _PROPAGATIONS = {
     f"make-{prefix}{kind}": prefix + kind
     for prefix in ("", "r")

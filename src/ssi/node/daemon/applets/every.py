@@ -1,0 +1,17 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Declares all applets."""
+
+from ssi.node.daemon.applets import (  # noqa: F401 - each module declares its applets
+    alone,
+    api,
+    loadlevel,
+    longjob,
+    migrate,
+    mounts,
+    onall,
+    onnode,
+    query,
+    registers,
+    saved,
+    spawndaemon,
+)
