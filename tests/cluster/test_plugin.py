@@ -21,6 +21,7 @@ from ssi.testing import Cluster
 def fail(cluster):
     cluster.node(1).spawn("sh", "-c", "expr 6 '*' 7007; exec sleep 999").wait_for_output("4")
     cluster.wait_for_services()
+    cluster.node(1).run("tee", "early", input="before")
     cluster.node(1).run("logger", "-tmine", 7 * 11)
     with cluster.node(1).skewed(5):
         assert len(cluster.nodes) == 2
@@ -58,6 +59,49 @@ def test_no_warning(ssi_cluster):
     assert not ssi_cluster.is_separate
     with ssi_cluster.node(1).skewed(5):
         ssi_cluster.node(1).crash()
+"""
+UNCOPIED = """
+import random
+from ssi.testing import Cluster
+
+FILE = "/usr/share/common-licenses/GPL-3"
+FORGET = "echo 3 >/proc/sys/vm/drop_caches"
+
+def read(node):
+    node.run("sh", "-c", FORGET)
+    return node.run("cat", FILE, text=False).stdout
+
+def overwrite(node, expected, sector):
+    expected[sector * 512 : (sector + 1) * 512] = data = random.randbytes(512)
+    options = "bs=512", "oflag=direct", "conv=notrunc,fsync", "iflag=fullblock"
+    node.run("dd", f"of={FILE}", f"seek={sector}", *options, input=data, text=False)
+
+def test_nodes_share_their_changes_and_spare_the_image():
+    with Cluster(3, separate=False) as cluster:
+        a, b, c = cluster.nodes
+        image = (cluster.directory / "root.img").readlink()
+        before = image.stat()
+        expected = bytearray(original := read(c))
+        for node, sector in (a, 1), (b, 2), (a, 7), (b, 8), (a, 30):
+            overwrite(node, expected, sector)
+            assert read(c) == expected
+        a.crash()
+        a.boot()
+        assert read(a) == expected
+        cluster.snapshot("one")
+        overwrite(b, expected.copy(), 20)
+        cluster.restore("one")
+        assert read(c) == expected
+        roots = cluster.directory.glob("**/root.*")
+        assert sum(root.lstat().st_blocks for root in roots) < before.st_blocks / 4
+    assert image.stat().st_mtime_ns == before.st_mtime_ns
+    with Cluster(1) as cluster:
+        assert read(cluster.node(1)) == original
+
+def test_a_mirror_has_its_own_root():
+    with Cluster(2, options=["--disks=2"]) as cluster:
+        assert not (cluster.directory / "root.img").is_symlink()
+        cluster.node(2).run("touch", FILE)
 """
 WAITING = """
 import pytest
@@ -159,6 +203,11 @@ def test_the_library_leaves_the_tests_process_as_it_was(stranger):
     assert "= 1 passed" in said, said
 
 
+def test_no_test_of_a_single_image_copies_the_root(stranger):
+    said = run_pytest(stranger, UNCOPIED)
+    assert "= 2 passed" in said, said
+
+
 def test_failures_under_xdist_report_faults_jobs_and_logs(stranger):
     said = run_pytest(stranger, FAILING, "-n2")
     for part in r"\dZ skew 1 \+5", r"\dZ end of skew", r"\(runs\)\s+42042", r"user.notice mine: 77":
@@ -182,8 +231,13 @@ def test_a_kept_cluster_outlives_pytest_with_its_jobs(stranger):
     said = run_pytest(stranger, FAILING, "--ssi-keep", "-kfixture")
     [number] = re.findall(r"test_by_fixture: cluster (\d+) is kept", said)
     assert "sleep 999" in stranger("ps")
+    stranger("exec", "1", "sh", "-c", "echo ' and after' >>early")
     stranger("stop", number)
-    stranger("clean", "--kept", number)
+    stranger("start", "1", "--new", "-r", f"state/ssi/{number}/root.img")
+    assert stranger("exec", "1", "cat", "early") == "before and after\n"
+    stranger("stop")
+    assert "sound" in stranger("root", "check", "-c", number)
+    stranger("clean", "--kept")
 
 
 @pytest.mark.parametrize(

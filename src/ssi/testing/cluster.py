@@ -166,7 +166,7 @@ class Cluster:
         with self._calling("start") as remarks:
             options = dataclasses.replace(self._options, owner=os.getpid()).with_words(self._words)
             told = audience.Audience(remarks, on_slow_step=Cluster.on_slow_step)
-            started = starting.start_cluster(options, told)
+            started = starting.start_cluster(options, told, is_for_test=True)
             if spec := started.place.read_spec():
                 self.is_separate = bool(spec.separate)
                 self._faults.has_warned = spec.separate is not None

@@ -22,6 +22,7 @@ import shutil
 import signal
 import sys
 
+from ssi.host.cluster.disks.changes import merge_changes
 from ssi.host.cluster.disks.halves import merge_halves
 from ssi.host.cluster.spec import ABANDONED, ClusterPlace, remove_runtime
 from ssi.host.uml.process import become_subreaper, end_descendants
@@ -60,6 +61,7 @@ def main() -> int:
         shutil.rmtree(place.state, ignore_errors=True)
     else:
         merge_halves(place)
+        merge_changes(place)
     return code
 
 

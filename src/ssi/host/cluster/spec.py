@@ -123,6 +123,11 @@ class ClusterPlace:
         return self.state / "root.img"
 
     @property
+    def changes(self) -> Path:
+        """If this file exists, it has the nodes' writes to the root."""
+        return self.state / "root.changes"
+
+    @property
     def key(self) -> Path:
         """The cluster's secret; see ssi.host.cluster.key."""
         return self.state / "key"

@@ -35,6 +35,8 @@ def find_strays(place: ClusterPlace) -> set[int]:
     others = (other for other in list_running() if other != place and is_alive(other))
     taken = {group for other in others for group in _read_groups(other)}
     noted = {group for group in _read_groups(place) - taken if _is_of(group, place)}
+    if place.changes.exists():
+        return noted | _find_kernels(place.changes)
     # Other clusters read a borrowed root, too.
     return noted if place.root.is_symlink() else noted | _find_kernels(place.root)
 

@@ -23,12 +23,13 @@ from ssi.host.capacity import check_room
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.leftovers import GUARD
 from ssi.host.cluster.client.stopping import END_S
+from ssi.host.cluster.disks.changes import make_changes
 from ssi.host.cluster.disks.halves import split_root
 from ssi.host.cluster.disks.kept import (
     borrow_root,
     locked_cluster,
     locked_root,
-    own_roots,
+    own_stopped_roots,
     settle_disks,
 )
 from ssi.host.cluster.key import make_key
@@ -71,6 +72,8 @@ class StartRequest(Value):
     """The hosts of the far nodes."""
     prepared: Path | None = None
     """A copy of `root` with a project's packages, from which a new root is copied instead."""
+    borrows: bool = False
+    """Whether a new root is only a link to the image, to which no node writes."""
 
 
 def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0) -> None:
@@ -116,11 +119,6 @@ def describe_image(image: Path) -> str:
     return f"{image.resolve()} {status.st_size} {status.st_mtime_ns}"
 
 
-def may_borrow(spec: ClusterSpec) -> bool:
-    """Return whether a cluster only reads its root, and ends before the cache may drop that."""
-    return bool(spec.separate and spec.owner)
-
-
 def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool) -> tuple[str, str]:
     """Give the cluster its own copy of the root, or keep the existing copy.
 
@@ -128,8 +126,11 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
     """
     if request.fresh or not (place.root.exists() and place.spec.exists()):
         image = request.prepared or request.root
-        if may_borrow(request.spec):
+        place.changes.unlink(missing_ok=True)
+        if request.borrows:
             borrow_root(place, image)
+            if not request.spec.separate:
+                make_changes(place)
         else:
             copy_disk(image, place.root)
         for disk in place.state.glob("data_*.img"):
@@ -327,8 +328,8 @@ def launch_cluster(
         settle_disks(place)
         source, software = _prepare_root(place, request, explicit=explicit_root)
         is_stale = request.software and software != describe_image(request.software)
-        if is_stale or not may_borrow(request.spec):
-            own_roots(place)
+        if is_stale or not request.borrows:
+            own_stopped_roots(place)
             place.root.chmod(PRIVATE)
         root = held.enter_context(locked_root(place))
         if request.software and is_stale:

@@ -24,7 +24,7 @@ def restart_cluster(
 ) -> bool:
     """Repeat the last start, and then the additions; return whether all nodes are up."""
     options = StartOptions(cluster=place.id, again=True, no_file=True, owner=before.owner)
-    started = start_cluster(options, audience)
+    started = start_cluster(options, audience, is_for_test=place.changes.exists())
     on_started(started)
     return started.is_whole and _repeat_additions(place, before, audience.remarks)
 

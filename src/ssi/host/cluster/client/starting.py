@@ -28,7 +28,7 @@ from ssi.host.build.root import describe_origin
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.cluster.client import windows
 from ssi.host.cluster.client.audience import Audience
-from ssi.host.cluster.client.launch import StartRequest, check_images, launch_cluster, may_borrow
+from ssi.host.cluster.client.launch import StartRequest, check_images, launch_cluster
 from ssi.host.cluster.client.options import (
     LEAST_MB,
     MEMORY_MB,
@@ -40,6 +40,7 @@ from ssi.host.cluster.client.options import (
 from ssi.host.cluster.client.prepared import find_root, prepare_root, renew_root
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.settings import StartSettings, choose_token, complete, render_settings
+from ssi.host.cluster.disks.changes import can_keep_changes
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.config import Config, parse_data, parse_setting, read_config
 from ssi.host.far.placement import parse_hosts, place_nodes
@@ -194,10 +195,18 @@ def _start_silently(options: StartOptions) -> ClusterPlace:
     return start_cluster(options, Audience(io.StringIO())).place
 
 
+def _may_borrow(spec: ClusterSpec, *, is_for_test: bool) -> bool:
+    """Return whether a cluster can do without a copy of its root."""
+    if not spec.owner:  # the cluster may outlast the image in the cache
+        return False
+    if spec.separate:
+        return True
+    return is_for_test and spec.disks == 1 and can_keep_changes(spec.kernel)
+
+
 def _prepare(request: StartRequest, settings: StartSettings, audience: Audience) -> StartRequest:
     """Make the files that volumes and a project need; a kept root stays as it is."""
     project, last = settings.project, settings.last
-    check_images(request)
     if request.spec.volumes and explain_stale(VIRTIOFSD):
         with audience.building() as report:
             ensure(VIRTIOFSD, report)
@@ -216,7 +225,7 @@ def _prepare(request: StartRequest, settings: StartSettings, audience: Audience)
     elif project and project.digest:
         prepared = prepare_root(project, request, audience, _start_silently)
         request = dataclasses.replace(request, prepared=prepared)
-    if may_borrow(request.spec) and not last:
+    if request.borrows and not last:
         request = dataclasses.replace(request, prepared=renew_root(request, _start_silently))
     spec = dataclasses.replace(request.spec, project=file, preparation=digest)
     return dataclasses.replace(request, spec=spec)
@@ -229,7 +238,9 @@ def _wait_services(place: ClusterPlace, node: int, audience: Audience) -> bool:
     return not run_command(place, node, argv, manner)
 
 
-def start_cluster(options: StartOptions, audience: Audience) -> StartedCluster:
+def start_cluster(
+    options: StartOptions, audience: Audience, *, is_for_test: bool = False
+) -> StartedCluster:
     """Start a cluster, or raise SsiError. The caller opens the consoles' windows."""
     config = read_config()
     for note in config.notes:
@@ -244,7 +255,9 @@ def start_cluster(options: StartOptions, audience: Audience) -> StartedCluster:
         )
     request = _request(settings, config, audience)
     windows.check(options.console)
-    request = _prepare(request, settings, audience)
+    check_images(request)
+    borrows = _may_borrow(request.spec, is_for_test=is_for_test)
+    request = _prepare(dataclasses.replace(request, borrows=borrows), settings, audience)
     explicit_root = bool(options.root or (config.root and not (project and project.root)))
     place, nodes, notes = launch_cluster(
         request, explicit_root=explicit_root, remarks=audience.remarks

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.host.cluster.disks.changes import merge_changes
 from ssi.host.cluster.disks.halves import merge_halves
 from ssi.host.cluster.liveness import is_alive
 from ssi.host.cluster.spec import ClusterPlace
@@ -73,6 +74,12 @@ def own_roots(place: ClusterPlace) -> None:
             copy_disk(check_borrowed(root), root, private=True)
 
 
+def own_stopped_roots(place: ClusterPlace) -> None:
+    """As own_roots; no node may run, and the root's file then has all that nodes have written."""
+    own_roots(place)
+    merge_changes(place)
+
+
 def _claim_root(place: ClusterPlace) -> int:
     if place.root.is_symlink():
         return os.open(check_borrowed(place.root), os.O_RDONLY | os.O_CLOEXEC)
@@ -87,7 +94,7 @@ def _claim_root(place: ClusterPlace) -> int:
 
 def list_disks(directory: Path) -> list[Path]:
     """Return the disks of a cluster or of a snapshot."""
-    patterns = "root.img", "half_2.img", "data_[0-9]*.img"
+    patterns = "root.img", "root.changes", "half_2.img", "data_[0-9]*.img"
     return [disk for pattern in patterns for disk in sorted(directory.glob(pattern))]
 
 
@@ -100,7 +107,7 @@ def measure_disks(directory: Path) -> int:
 
 
 def settle_disks(place: ClusterPlace) -> None:
-    """Finish a restore, and merge a mirror's halves. An interrupted call may be repeated."""
+    """Finish a restore, and make one file of the root. An interrupted call may be repeated."""
     incoming, link = place.state / INCOMING, place.state / "link.partial"
     if (incoming / place.spec.name).exists():
         sync_paths(place.state)
@@ -116,6 +123,7 @@ def settle_disks(place: ClusterPlace) -> None:
         sync_paths(incoming)
     shutil.rmtree(incoming, ignore_errors=True)
     merge_halves(place)
+    merge_changes(place)
 
 
 @contextlib.contextmanager
@@ -127,6 +135,6 @@ def stopped(place: ClusterPlace, *, writes: bool = True) -> Iterator[int]:
         list(end_strays(place))
         settle_disks(place)
         if writes:
-            own_roots(place)
+            own_stopped_roots(place)
         with locked_root(place) as root:
             yield root

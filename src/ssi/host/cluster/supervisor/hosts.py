@@ -18,6 +18,7 @@ from ssi.common.half import STORAGE_NODES
 from ssi.common.nodes import FEW
 from ssi.host.build.virtiofsd import virtiofsd_argv
 from ssi.host.capacity import check_room
+from ssi.host.cluster.disks import changes
 from ssi.host.cluster.disks.images import HeldImage
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor.chores import attempt, keep_running
@@ -62,6 +63,7 @@ class Hosts:
         """Notes on missing features, for the user who starts the cluster."""
         self._cpus = Cpus(spec.cpus)
         self._pauses = Pauses()
+        self._has_changes = self._place.changes.exists()
         self._lock_file = memfd_create("locks") if spec.separate else None
         self.read_clock = self._pauses.read_clock
         self._volumes = sorted(map(parse_volume, spec.volumes), key=lambda volume: volume.target)
@@ -100,7 +102,9 @@ class Hosts:
             return Path(f"/proc/self/fd/{self._root}")
         if self._spec.disks > 1:
             return self._place.half(node) if node in STORAGE_NODES else None
-        return self._place.root if self.name_of(node) == MAIN else None
+        if self.name_of(node) != MAIN:
+            return None
+        return self._place.changes if self._has_changes else self._place.root
 
     async def pause(self, near_kernels: Collection[int]) -> None:
         """Stop these kernels, all far ones and their clocks; raises SsiError."""
@@ -276,6 +280,8 @@ class Hosts:
                 yield "ssi.half=/dev/ubda"
         elif not self.disk_of(node):
             yield "ssi.root=served"
+        elif self._has_changes:
+            yield f"{changes.PARAMETER}={self._root}"
         if self._volumes:
             yield f"ssi.volumes={render_targets(self._volumes)}"
         # A ramdisk of an older version does not know the parameter.
