@@ -32,6 +32,7 @@ UNIT = """\
 [Service]
 RuntimeDirectory=mine
 ExecStart=/bin/sh -c 'hostname >/run/mine/name; expr 6 "*" 7007; exec sleep 1000'
+ExecStop=/bin/sh -c 'sleep 1; expr 7 "*" 7007'
 [Install]
 WantedBy=multi-user.target
 """
@@ -132,6 +133,7 @@ def test_a_machine_has_its_own_services_and_reboots_alone(machines):
     wait_until(lambda: read_boot(b) not in {None, second})
     b.wait_until("grep", "-x", "node2", "/run/mine/name")
     b.wait_until("sh", "-c", "journalctl -u mine | grep -c 42042 | grep -x 2")
+    assert "49049" in sh(b, "journalctl -u mine"), "the syslog ends after the units"
     assert read_boot(a) == first
     assert "42042" in (report := machines.report())["logs"]
     assert [*report] == ["faults", "jobs", "logs"]

@@ -11,7 +11,9 @@ from ssi.node.cluster.state.init import ShutdownPhase
 from ssi.node.cluster.state.inittab import BEFORE, IN_LEVEL, WAITED, Entry
 from ssi.node.cluster.state.runs import Kind
 from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.view import NodeState
 from ssi.node.services.engine import plan
+from ssi.node.services.engine.lifecycle import Phase
 from ssi.node.services.engine.wants import Demand, Want
 
 
@@ -92,6 +94,20 @@ class EntryDemand(Demand):
             if _is_waited_for(entry) and plan.concerns(state, entry, node):
                 is_due = False
         return wants
+
+    def may_stop(self, state: State, name: str, _phase: Phase) -> bool:
+        """The syslog ends last, since it takes what the others say as they stop."""
+        entry = find_entry(state, name)
+        return not (entry and "syslogd" in entry.command and _are_others_stopping(state))
+
+
+def _are_others_stopping(state: State) -> bool:
+    """Return whether a shutdown, of the cluster or of a node, waits for units or its entries."""
+    view, shutdown = state.view, state.init.shutdown
+    if shutdown and shutdown.phase is ShutdownPhase.STOPPING:
+        return state.runs.are_held(view, Kind.UNIT) or not is_through(state, actions=("shutdown",))
+    leaving = (node for node in view.alive if view.state_of(node) is NodeState.SHUTDOWN)
+    return any(state.runs.are_held(view, Kind.UNIT, node) for node in leaving)
 
 
 def is_through(state: State, *, actions: tuple[str, ...]) -> bool:

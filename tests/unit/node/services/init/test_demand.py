@@ -174,6 +174,19 @@ def test_a_shutdown_runs_its_entries_and_then_nothing() -> None:
     assert (members.ids(1), members.ids(2)) == ([], [])
 
 
+def test_the_syslog_ends_after_the_entries_of_a_shutdown() -> None:
+    members = Members(1, text="id:3:initdefault:\nlog:3:respawn@all:syslogd -n\nsd::shutdown:/down")
+    runners = {"log": (Status(wanted=True), members.versions(1)["log"])}
+
+    def is_stopped():
+        return plan.list_orders(members.state, EntryDemand(), 1, runners).get("log") == STOP
+
+    members.apply(SetShutdown(Shutdown(How.REBOOT, 5.0, "me", "", ShutdownPhase.STOPPING)))
+    assert not is_stopped()
+    members.finish(1, "sd")
+    assert is_stopped()
+
+
 def test_a_planned_shutdown_can_be_changed_and_cancelled() -> None:
     members = up(1)
     for how in (How.REBOOT, How.HALT):
