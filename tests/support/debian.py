@@ -34,7 +34,11 @@ BASE = (
     "python3-zstandard",
 )
 SAN = "open-iscsi multipath-tools-boot grub-efi-amd64-bin"
-WORDS = "console=ttyS0 quiet mitigations=off no_timer_check net.ifnames=0 ssi_shell=ttyS1"
+WORDS = (
+    "console=ttyS0 quiet mitigations=off no_timer_check net.ifnames=0 ssi_shell=ttyS1 "
+    # On a busy host, udev needs over 90 s to find the console, which then gets no login.
+    "systemd.default_device_timeout_sec=900 systemd.default_timeout_start_sec=900"
+)
 MENU = """\
 set timeout=0
 menuentry Debian {{
