@@ -34,6 +34,8 @@ def pytest_configure(config: pytest.Config) -> None:
     # A shell's background job ignores these, and the tests' commands would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGQUIT, signal.SIG_DFL)
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:  # nohup; no command inherits a handler
+        signal.signal(signal.SIGHUP, lambda *_: None)
     config.pluginmanager.register(Pauses())
     if (path := config.getoption("results")) and not hasattr(config, "workerinput"):
         config.pluginmanager.register(Recorder(path))
