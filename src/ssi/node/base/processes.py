@@ -113,6 +113,13 @@ def find_process(name: str) -> int:
     return 0
 
 
+def read_name(pid: int) -> str:
+    """Return the name of a process, which its user may have chosen; empty if it is gone."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return read_record(f"/proc/{pid}/comm").strip()
+    return ""
+
+
 def list_userland() -> list[int]:
     """Return the PIDs of all processes outside the ramdisk's mount namespace."""
     own = os.readlink("/proc/self/ns/mnt")

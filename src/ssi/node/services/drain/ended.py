@@ -4,13 +4,12 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Record
+from ssi.node.base.processes import read_name
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -30,12 +29,6 @@ class Stranded(Record):
     pid: int
     command: str
     reason: str
-
-
-def read_name(pid: int) -> str:
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        return make_printable(Path(f"/proc/{pid}/comm").read_text(errors="replace").strip())
-    return ""
 
 
 def describe(process: Stranded, *, is_away: bool) -> str:
@@ -62,7 +55,7 @@ class Endings:
         """Log processes of this node, or their ghosts, and name them to the other nodes."""
         found = []
         for pid, reason in reasons.items():
-            if name := read_name(pid):
+            if name := make_printable(read_name(pid)):
                 found.append(
                     Stranded(self._rpc.node, pid, name, make_printable(reason[:MAX_REASON]))
                 )

@@ -7,6 +7,8 @@ import contextlib
 import functools
 from collections.abc import Collection, Iterator
 
+from ssi.common.textfile import make_printable
+from ssi.node.base.processes import read_name
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.migration.criu.criu import CannotMove
@@ -17,7 +19,6 @@ from ssi.node.process.insiders import Insiders
 from ssi.node.process.lifecycle.body import BodyPhase
 from ssi.node.process.lineages import Choice, list_chosen
 from ssi.node.services.drain import families, needs, plan
-from ssi.node.services.drain.ended import read_name
 from ssi.node.services.drain.things import Fate, Thing
 from ssi.node.services.engine.plan import lineage_of
 from ssi.node.services.mounts.kernel import find_user, is_below, read_mounts
@@ -41,7 +42,7 @@ class Survey:
         """Return the fate of a family; None if its first process has ended."""
         inside = Insiders(pid, is_tree=True)
         more = f" and {len(inside.pids) - 1} more" if inside.pids[1:] else ""
-        name = f"({read_name(pid)}){more}"
+        name = f"({make_printable(read_name(pid))}){more}"
         try:
             found = await self._space.obstacles.find_among(inside)
             found = found or await by_own_thread(lambda: self._list_needs(pid))
