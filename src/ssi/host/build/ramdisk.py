@@ -45,6 +45,8 @@ MERGED = ("bin/", "sbin/", "lib/", "lib64/")
 
 LEVEL = 9
 """Higher compression levels save one percent, and take more memory than a small node may have."""
+WINDOW_LOG, MIN_MATCH = 17, 7
+"""A kernel unpacks few long matches from a small window sooner, for a tenth more bytes."""
 
 BUILDER = ("__init__", "paths", "build/__init__", "build/cpio", "build/digest", "build/ramdisk")
 """Modules of the host's part that a ramdisk is made by."""
@@ -263,6 +265,9 @@ def make_ramdisk_of_this_system(target: Path, kernel: str | None) -> int:
     if kernel is not None:
         check_kernel_version(kernel)
     builder = RamdiskBuilder(Manifest.from_toml(read_text(MANIFEST)))
-    packer = zstandard.ZstdCompressor(level=LEVEL)
+    parameters = zstandard.ZstdCompressionParameters.from_level(
+        LEVEL, window_log=WINDOW_LOG, min_match=MIN_MATCH
+    )
+    packer = zstandard.ZstdCompressor(compression_params=parameters)
     with target.open("wb") as file, packer.stream_writer(file) as sink:
         return cpio.write_archive(builder.collect(kernel), sink)

@@ -11,16 +11,18 @@ from __future__ import annotations
 
 import fcntl
 import os
-import shutil
 import sys
-
-from ssi.host.cluster.spec import ClusterPlace, remove_runtime
 
 
 def main() -> None:
     """Wait for the owner's end, and for the guard's if there is one."""
-    place, lock = ClusterPlace(int(sys.argv[1])), int(sys.argv[2])
     sys.stdin.read()
+    # Nearly each sweeper is killed before this line, and its imports would only slow the start.
+    import shutil  # noqa: PLC0415
+
+    from ssi.host.cluster.spec import ClusterPlace, remove_runtime  # noqa: PLC0415
+
+    place, lock = ClusterPlace(int(sys.argv[1])), int(sys.argv[2])
     fcntl.flock(lock, fcntl.LOCK_EX)
     if os.fstat(lock).st_nlink:  # else the cluster is deleted, and another may have its number
         remove_runtime(place)

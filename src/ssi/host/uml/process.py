@@ -59,9 +59,10 @@ def group_members(group: int) -> list[int]:
 
     def may_belong(pid: int) -> bool:
         # A hundred nodes have thousands of processes, and this call is far cheaper than the file.
-        with contextlib.suppress(*GONE_OR_HIDDEN):
+        try:
             return os.getpgid(pid) == group
-        return True
+        except GONE_OR_HIDDEN:
+            return True
 
     return list(read_stats(group, filter(may_belong, list_host_pids())))
 

@@ -10,6 +10,17 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.host.disk import copy_disk
 
+CHUNK = 64 << 10
+"""A buffer for the whole image would cost more in page faults than its checksum does."""
+
+
+def _sum_file(path: Path) -> int:
+    checksum = 0
+    with path.open("rb") as file:
+        while chunk := file.read(CHUNK):
+            checksum = zlib.crc32(chunk, checksum)
+    return checksum
+
 
 class HeldImage:
     """An open image. `ssi build` puts a new file at its path, and the old file stays readable."""
@@ -20,7 +31,7 @@ class HeldImage:
         self._fd = os.open(path, os.O_RDONLY)
         self._held = Path(f"/proc/self/fd/{self._fd}")
         self._changed_ns = self._held.stat().st_mtime_ns
-        self._sum = zlib.crc32(self._held.read_bytes())
+        self._sum = _sum_file(self._held)
         copy.unlink(missing_ok=True)
 
     def find(self) -> Path:
@@ -31,7 +42,7 @@ class HeldImage:
         if self._copy.exists():
             return self._copy
         is_touched = self._held.stat().st_mtime_ns != self._changed_ns
-        if is_touched and zlib.crc32(self._held.read_bytes()) != self._sum:
+        if is_touched and _sum_file(self._held) != self._sum:
             raise SsiError(
                 f"{self._path} was overwritten, and a node of another version cannot join",
                 hint="`ssi stop` and `ssi start --again` give all nodes the new version",
