@@ -216,6 +216,13 @@ def test_locks_in_a_volume_hold_between_machines_and_end_with_them(machines):
     assert waiter.wait() == 0
 
 
+def test_a_package_is_installed_on_one_machine(machines):
+    a, b = machines.nodes
+    machines.install("hello", node=b)
+    assert sh(b, "hello") == "Hello, world!\n"
+    assert not works(a, "test", "-e", "/usr/bin/hello")
+
+
 def test_gdb_reaches_a_machine(machines):
     assert "#1 " in machines.ssi("gdb", "--lines", "2", "--", "-batch", "-ex", "backtrace")
 

@@ -17,7 +17,7 @@ import logging
 import os
 import random
 import weakref
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from ssi.common.nodes import FEW
@@ -28,6 +28,7 @@ from ssi.host.uml.process import group_members
 logger = logging.getLogger(__name__)
 
 POLL_S = 1.0
+ROTATION_S = 0.1
 FULL, IDLE = 0.1, 0.5
 """The idle shares of an overloaded CPU and of a lightly loaded CPU."""
 ALONE = 0.8
@@ -52,7 +53,7 @@ class Cpus:
         random.shuffle(self._all)  # several clusters share the CPUs
         self._next = itertools.cycle(self._all)
         self._nodes: dict[int, int] = {}
-        """Node numbers by process group."""
+        """Node numbers by process group, in the order in which they have got a CPU of `_next`."""
         self._servers: dict[int, tuple[int, ...]] = {}
         self.turns = memfd_create("turns")
         """The file in which the kernels queue for their turns."""
@@ -83,6 +84,20 @@ class Cpus:
     def _bind(self, group: int, cpus: set[int]) -> None:
         for one in group, *self._servers[group]:
             _pin(one, cpus)
+
+    async def rotate(self, nodes: Collection[int]) -> None:
+        """Give booting nodes equal shares of too few CPUs, until cancelled.
+
+        Of three nodes on two CPUs, one would be done early, and two would still share a CPU.
+        So the node that was bound first goes to the CPU that a further node would get, and so on.
+        """
+        count, cpus = len(nodes), len(self._all)
+        while self._each == 1 and cpus < count <= FEW and count % cpus:
+            await asyncio.sleep(ROTATION_S)
+            groups = [group for group, node in self._nodes.items() if node in nodes]
+            if len(groups) == count:
+                self._nodes[groups[0]] = self._nodes.pop(groups[0])
+                self._bind(groups[0], {next(self._next)})
 
     async def watch(self) -> None:
         """Rebind nodes from overloaded to idle CPUs, until cancelled."""

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Which CPU a node keeps to."""
 
+import asyncio
+import contextlib
 import os
 import signal
 import subprocess
@@ -24,6 +26,32 @@ def test_all_of_a_node_keeps_to_one() -> None:
     assert len(kept) == 3
     assert kept[0] == kept[1] == kept[2]
     assert len(kept[0]) == 1
+
+
+@pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="needs two CPUs")
+def test_each_of_three_booting_nodes_has_one_of_two_cpus_for_itself_in_turn():
+    def find_lone():
+        bound = [os.sched_getaffinity(group) for group in groups]
+        [lone] = (node for node, own in enumerate(bound, 1) if bound.count(own) == 1)
+        return lone
+
+    async def follow():
+        seen, rotating = [find_lone()], asyncio.create_task(cpus.rotate({1, 2, 3}))
+        while len(seen) < 6:
+            await asyncio.sleep(0)
+            seen += {find_lone()} - {seen[-1]}
+        rotating.cancel()
+        return seen
+
+    with contextlib.ExitStack() as stack:
+        stack.callback(os.sched_setaffinity, 0, allowed := os.sched_getaffinity(0))
+        os.sched_setaffinity(0, sorted(allowed)[:2])
+        cpus, groups = Cpus(), []
+        for node in 1, 2, 3:
+            kernel = subprocess.Popen(["cat"], stdin=subprocess.PIPE, start_new_session=True)
+            groups.append(stack.enter_context(kernel).pid)
+            stack.enter_context(cpus.binding(node, kernel.pid))
+        assert asyncio.run(asyncio.wait_for(follow(), 60)) == [2, 3, 1, 2, 3, 1]
 
 
 @pytest.mark.parametrize(

@@ -106,6 +106,17 @@ class Hosts:
             return None
         return self._place.changes if self._has_changes else self._place.root
 
+    @contextlib.contextmanager
+    def booting(self, nodes: Collection[int]) -> Iterator[None]:
+        """Share this host's CPUs evenly among those of `nodes` that boot during the block."""
+        near = {node for node in nodes if self.name_of(node) == MAIN} - self._running
+        rotate = partial(self._cpus.rotate, near)
+        rotating = self._group.create_task(attempt("the rotation of CPUs", rotate))
+        try:
+            yield
+        finally:
+            rotating.cancel()
+
     async def pause(self, near_kernels: Collection[int]) -> None:
         """Stop these kernels, all far ones and their clocks; raises SsiError."""
         guarded = self._spec.guarded
@@ -177,8 +188,9 @@ class Hosts:
         uplink, published = uplink_of_node(node), select_published(self._spec.publish, node)
         async with contextlib.AsyncExitStack() as stack:
             try:
-                # Most nodes of a large cluster never need their passt.
-                if node > FEW and not published:
+                # Most separate machines, and most nodes of a large cluster, never need their passt.
+                # The first node's shows whether passt works.
+                if node > (1 if self._spec.separate else FEW) and not published:
                     await stack.enter_async_context(uplinked_on_demand(self._switch, uplink))
                 else:
                     await stack.enter_async_context(uplinked(self._switch, uplink, published))

@@ -107,7 +107,8 @@ class Supervisor:
         start = PendingStart(sorted(nodes))
         self.apply(starting.on_start, start, sites)
         cancel.add_done_callback(lambda _: self.changes.notify())
-        await self.changes.wait_for(lambda: start.step is StartStep.DONE or cancel.done())
+        with self.hosts.booting(nodes):
+            await self.changes.wait_for(lambda: start.step is StartStep.DONE or cancel.done())
         if cancel.done():
             self.apply(starting.on_cancelled, start)
         await self.changes.wait_for(lambda: start.step is StartStep.DONE)
