@@ -87,6 +87,7 @@ _BENCHES = [
             Goal("from `pytest` to the first command on 3 nodes", most=1.2),
             Goal("a second test's 3 separate machines, after a test of 5 s", most=0.5),
             Goal("a second test's 3 separate machines, after an empty test", most=0.5),
+            Goal("each of 8 tests that only run a command on 3 separate machines", most=0.5),
         ],
         "--starts 5 --builds 0",
     ),

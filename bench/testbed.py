@@ -45,6 +45,19 @@ SECOND_TESTS = {
     "a second test's 3 separate machines, after a test of 5 s": 5,
     "a second test's 3 separate machines, after an empty test": 0,
 }
+SERIES = """
+import pathlib, time, pytest
+
+began = time.monotonic()
+
+@pytest.mark.ssi(separate=True)
+@pytest.mark.parametrize("count", range(1, 9))
+def test_commands(ssi_cluster, count):
+    for node in ssi_cluster.nodes:
+        node.run("hello")
+    pathlib.Path("mean").write_text(str((time.monotonic() - began) / count))
+"""
+EACH = "each of 8 tests that only run a command on 3 separate machines"
 BEAT = "import select\nwhile not select.select([0], [], [], 0.01)[0]: print(flush=True)"
 WAYS = {"one node": ("bash", "make -j1 all"), "two nodes": ("bash-ll", "make -j2 all")}
 
@@ -62,6 +75,12 @@ def time_second_test(project: Path, first_s: float) -> float:
     """Return the seconds from a test's last line until the next has run a command on each node."""
     run_pytest(project, SEPARATE.format(first_s=first_s))
     return float((project / "waited").read_text())
+
+
+def time_series(project: Path) -> float:
+    """Return the mean seconds of tests that leave no idle time for the next one's boot."""
+    run_pytest(project, SERIES)
+    return float((project / "mean").read_text())
 
 
 def time_pytest(project: Path) -> float:
@@ -95,10 +114,11 @@ def measure_starts(project: Path, rounds: int) -> None:
     (project / "ssi.toml").write_text('nodes = 3\npackages = ["hello"]\n')
     time_pytest(project)  # prepares the root
     tests, starts, pauses, copies = [], [], [], []
-    seconds: dict[str, list[float]] = {name: [] for name in SECOND_TESTS}
+    seconds: dict[str, list[float]] = {name: [] for name in (*SECOND_TESTS, EACH)}
     for _ in count_rounds(rounds):
         for name, first_s in SECOND_TESTS.items():
             seconds[name].append(time_second_test(project, first_s))
+        seconds[EACH].append(time_series(project))
         os.sync()
         tests.append(time_pytest(project))
         os.sync()
