@@ -192,3 +192,24 @@ def test_the_next_init_node_goes_on_with_a_shutdown(duo: Cluster) -> None:
     duo.crash(1)
     wait_until(lambda: not is_running(duo), "node2 goes down, too", timeout=DOWN_S)
     assert "services have ended" in console(duo, 2)
+
+
+LAST_WORDS = b"""\
+[Service]
+ExecStart=/bin/sleep 1000
+ExecStop=/bin/sh -c 'sleep 1; expr 7 "*" 7007'
+"""
+
+
+def test_the_syslog_has_a_units_last_lines_of_a_leaving_node_and_of_a_stop(duo):
+    def count_lines(asked, node):
+        return duo.run(asked, "cat", f"/cluster/node{node}/var/log/cluster/syslog").count("49049\n")
+
+    duo.run(1, "tee", "/etc/systemd/system/mine.service", given=LAST_WORDS)
+    duo.run(1, "sh", "-c", "sed -i '/^all:/s/$/ mine/' /etc/inittab.ssi && telinit q")
+    duo.run(1, "systemctl", "start", "mine")
+    duo.ssi("stop", str(duo.number), "2")
+    assert count_lines(1, 2) == 1
+    duo.ssi("stop", str(duo.number))
+    duo.ssi("start", "--again", "-c", str(duo.number), f"--owner={os.getpid()}")
+    assert count_lines(1, 1) == 1
