@@ -103,6 +103,52 @@ def test_a_mirror_has_its_own_root():
         assert not (cluster.directory / "root.img").is_symlink()
         cluster.node(2).run("touch", FILE)
 """
+REUSED = """
+import subprocess
+import pytest
+from ssi.testing import Cluster
+
+def read_note(root, **options):
+    with Cluster(1, options=["--root", root], **options) as cluster:
+        return cluster.node(1).run("cat", "note").stdout
+
+@pytest.fixture
+def first():
+    with Cluster(1) as cluster:
+        cluster.node(1).run("tee", "note", input="saved")
+        cluster.snapshot("one")
+        cluster.node(1).run("sh", "-c", "printf last >note; sync")
+        yield cluster
+
+def test_a_root_and_its_snapshot_have_their_writes(first):
+    first.command("stop", str(first.number))
+    saved = first.directory / "snapshots/one/root.img"
+    assert read_note(first.directory / "root.img") == "last"
+    assert read_note(saved) == read_note(saved, separate=True) == "saved"
+
+def test_an_ended_cluster_is_kept_whole(first, tmp_path):
+    first.command("rm", str(first.number), "1")
+    first.keep()
+    try:
+        for root, note in ("root.img", "last"), ("snapshots/one/root.img", "saved"):
+            subprocess.run(["cp", first.directory / root, tmp_path], check=True)
+            assert read_note(tmp_path / "root.img") == note
+    finally:
+        first.command("clean", "--kept", str(first.number))
+
+def test_later_writes_to_a_kept_root_do_not_reach_a_test(first):
+    first.keep()
+    first.command("stop", number := str(first.number))
+    try:
+        with Cluster(1, options=["--root", first.directory / "root.img"]) as second:
+            first.command("start", "--again", "-c", number)
+            first.node(1).run("tee", "note", input="too late")
+            first.command("stop", number)
+            second.node(1).run("sh", "-c", "echo 3 >/proc/sys/vm/drop_caches")
+            assert second.node(1).run("cat", "note").stdout == "last"
+    finally:
+        first.command("clean", "--kept", number)
+"""
 WAITING = """
 import pytest
 
@@ -206,6 +252,11 @@ def test_the_library_leaves_the_tests_process_as_it_was(stranger):
 def test_no_test_of_a_single_image_copies_the_root(stranger):
     said = run_pytest(stranger, UNCOPIED)
     assert "= 2 passed" in said, said
+
+
+def test_a_tests_root_is_an_image_for_other_clusters(stranger):
+    said = run_pytest(stranger, REUSED, "--basetemp=temporary")
+    assert "= 3 passed" in said, said
 
 
 def test_failures_under_xdist_report_faults_jobs_and_logs(stranger):

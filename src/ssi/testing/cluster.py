@@ -20,7 +20,7 @@ from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.client.asking import Conversation, reach_running
 from ssi.host.cluster.client.job import Job, render_tail
-from ssi.host.cluster.requests import A, Answered, Disown, GetStatus, Remove
+from ssi.host.cluster.requests import A, Answered, GetStatus, Remove
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.host.paths import TOP, name_directories, using_directories
 from ssi.testing import reports
@@ -185,12 +185,12 @@ class Cluster:
 
     def keep(self) -> None:
         """Let the cluster and its jobs run on after the block and after this process."""
-        from ssi.host.cluster.disks.kept import own_roots  # noqa: PLC0415 - as above
+        from ssi.host.cluster.client import leftovers  # noqa: PLC0415 - as above
 
         self._is_kept = True
-        with contextlib.suppress(NodeLost), using_directories(self._directories):
-            self._ask(Disown())
-            own_roots(self._place)
+        if self in self.running:  # else another cluster may have the number
+            with using_directories(self._directories):
+                leftovers.keep_cluster(self._place)
 
     @property
     def directory(self) -> Path:

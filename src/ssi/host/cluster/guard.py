@@ -61,7 +61,7 @@ def main() -> int:
         shutil.rmtree(place.state, ignore_errors=True)
     else:
         merge_halves(place)
-        merge_changes(place)
+        merge_changes(place.root)
     return code
 
 

@@ -23,6 +23,8 @@ LAST_ID = 19999
 NEW = 0
 """In place of a cluster's number: the lowest free one."""
 
+ROOT, SPEC = "root.img", "cluster.json"
+"""Files in the directory of a cluster, and of a snapshot."""
 ABANDONED = 3
 """The supervisor's exit status after its owner's end; the guard then deletes the cluster."""
 
@@ -116,11 +118,11 @@ class ClusterPlace:
 
     @property
     def spec(self) -> Path:
-        return self.state / "cluster.json"
+        return self.state / SPEC
 
     @property
     def root(self) -> Path:
-        return self.state / "root.img"
+        return self.state / ROOT
 
     @property
     def changes(self) -> Path:

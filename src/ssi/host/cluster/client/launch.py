@@ -23,15 +23,10 @@ from ssi.host.capacity import check_room
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.leftovers import GUARD
 from ssi.host.cluster.client.stopping import END_S
+from ssi.host.cluster.disks.borrowed import borrow_root, copy_root, find_changes, own_stopped_roots
 from ssi.host.cluster.disks.changes import make_changes
 from ssi.host.cluster.disks.halves import split_root
-from ssi.host.cluster.disks.kept import (
-    borrow_root,
-    locked_cluster,
-    locked_root,
-    own_stopped_roots,
-    settle_disks,
-)
+from ssi.host.cluster.disks.kept import locked_cluster, locked_root, settle_disks
 from ssi.host.cluster.key import make_key
 from ssi.host.cluster.liveness import listens, wait_unlocked
 from ssi.host.cluster.requests import Start
@@ -49,7 +44,6 @@ from ssi.host.disk import (
     GFS2_MAGIC,
     GFS2_SUPERBLOCK,
     PRIVATE,
-    copy_disk,
     explain_full_disk,
     sync_paths,
 )
@@ -116,6 +110,8 @@ def _reserve_cluster() -> ClusterPlace:
 def describe_image(image: Path) -> str:
     """Return a text that changes with an image."""
     status = image.stat()
+    if changes := find_changes(image):
+        return describe_image(changes)
     return f"{image.resolve()} {status.st_size} {status.st_mtime_ns}"
 
 
@@ -126,13 +122,12 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
     """
     if request.fresh or not (place.root.exists() and place.spec.exists()):
         image = request.prepared or request.root
-        place.changes.unlink(missing_ok=True)
         if request.borrows:
             borrow_root(place, image)
             if not request.spec.separate:
                 make_changes(place)
         else:
-            copy_disk(image, place.root)
+            copy_root(place, image)
         for disk in place.state.glob("data_*.img"):
             disk.unlink()
         return describe_image(request.root), _find_software(place.root, request.software)

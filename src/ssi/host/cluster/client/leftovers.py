@@ -19,9 +19,10 @@ from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.wire import Value
 from ssi.host.cluster.client.asking import Conversation, ask, reach_running
 from ssi.host.cluster.client.stopping import END_S
-from ssi.host.cluster.disks.kept import locked_cluster
+from ssi.host.cluster.disks.borrowed import own_roots
+from ssi.host.cluster.disks.kept import locked_cluster, stopped
 from ssi.host.cluster.liveness import holds_lock, is_alive, wait_unlocked
-from ssi.host.cluster.requests import Discard, GetStatus
+from ssi.host.cluster.requests import Discard, Disown, GetStatus
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running, remove_runtime
 from ssi.host.cluster.strays import ENDS_WITHIN_S, end_strays, find_holders
 from ssi.host.disk import try_lock
@@ -90,6 +91,18 @@ def discard_cluster(place: ClusterPlace) -> None:
         if os.fstat(lock.fileno()).st_nlink:
             lock.close()
             list(forget_stopped(place))
+
+
+def keep_cluster(place: ClusterPlace) -> None:
+    """Let a temporary cluster outlast its owner and the image that it has borrowed."""
+    try:
+        with Conversation(reach_running(place.control), io.StringIO()) as conversation:
+            conversation.ask(Disown())
+    except NodeLost:
+        if wait_unlocked(place, END_S) and place.root.exists():
+            with stopped(place):  # makes the root one file of the cluster's own
+                return
+    own_roots(place)
 
 
 def _claimed(place: ClusterPlace) -> contextlib.AbstractContextManager[object]:

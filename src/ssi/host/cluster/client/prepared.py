@@ -20,7 +20,7 @@ from ssi.common.errors import BuildError, UsageError
 from ssi.common.tools import BIN
 from ssi.host.build.artifacts import build, find_artifacts
 from ssi.host.build.digest import digest_text
-from ssi.host.build.installer import has_software
+from ssi.host.build.installer import Installation, has_software, install
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import explain_disk, locked
 from ssi.host.build.root import describe_origin
@@ -31,6 +31,7 @@ from ssi.host.cluster.client.launch import StartRequest, describe_image
 from ssi.host.cluster.client.leftovers import discard_cluster
 from ssi.host.cluster.client.options import StartOptions
 from ssi.host.cluster.client.stopping import CLUSTER_S, stop_cluster
+from ssi.host.cluster.disks.borrowed import copying_root, find_clusters_root
 from ssi.host.cluster.disks.maintenance import replay_journals
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.config import ROOT_MIB
@@ -47,7 +48,7 @@ MEMORY_MIB = 1024
 Start = Callable[[StartOptions], ClusterPlace]
 
 
-def _choose_options(request: StartRequest, root: Path, volumes: list[str]) -> StartOptions:
+def _choose_options(request: StartRequest, volumes: list[str]) -> StartOptions:
     """Return the options of the temporary cluster that prepares the root."""
     return StartOptions(
         nodes="1",
@@ -55,7 +56,7 @@ def _choose_options(request: StartRequest, root: Path, volumes: list[str]) -> St
         initrd=request.spec.ramdisk,
         memory=str(max(MEMORY_MIB, request.spec.memory_mib)),
         guarded=request.spec.guarded,
-        root=root,
+        root=request.root,
         volume=volumes,
         new=True,
         no_file=True,
@@ -137,24 +138,38 @@ def _change(
         discard_cluster(place)
 
 
-def renew_root(request: StartRequest, start: Start) -> Path:
-    """Return the request's root with this version's programs, so that no start has to copy it."""
-    root = request.prepared or request.root
-    if not request.software or has_software(root, request.software):
+def find_base(request: StartRequest) -> Path:
+    """Return the request's root as an image that clusters can borrow.
+
+    Such an image has this version's programs, is one file, and belongs to no cluster, whose nodes
+    might write to it.
+    """
+    root, software, spec = request.prepared or request.root, request.software, request.spec
+    is_stale = software and not has_software(root, software)
+    if not (is_stale or find_clusters_root(root)):
         return root
-    make = partial(_change, start, _choose_options(request, root, []), lambda _: None)
-    return _find_cached(f"{describe_image(root)} {describe_image(request.software)}", make)
+    # The installer also replays the journals, which separate machines cannot.
+    tar = software if is_stale or spec.separate else None
+
+    def make(target: Path) -> None:
+        with copying_root(root, target) as copy:
+            if tar:
+                log = target.with_suffix(".log")
+                install(Installation(spec.kernel, spec.ramdisk, copy, tar), log, lambda _: None)
+                log.unlink()
+
+    return _find_cached(f"{describe_image(root)} {tar and describe_image(tar)}", make)
 
 
 def prepare_root(project: Project, request: StartRequest, audience: Audience, start: Start) -> Path:
     """Return a copy of the request's root with the project's packages and set-up."""
 
     def make(target: Path) -> None:
-        options = _choose_options(request, request.root, project.options["volume"])
+        options = _choose_options(request, project.options["volume"])
         if project.packages:
             inputs = f"{sorted(project.packages)} {describe_image(request.root)}"
-            install = partial(_change, start, options, partial(_install, project, audience))
-            options = dataclasses.replace(options, root=_find_cached(inputs, install))
+            add = partial(_change, start, options, partial(_install, project, audience))
+            options = dataclasses.replace(options, root=_find_cached(inputs, add))
         _change(start, options, partial(_set_up, project, audience), target)
 
     try:

@@ -19,9 +19,10 @@ from ssi.host.cluster.answers import ClusterStatus
 from ssi.host.cluster.client.asking import Conversation, ask, reach
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.stopping import crash_nodes
+from ssi.host.cluster.disks.borrowed import check_borrowed
+from ssi.host.cluster.disks.changes import merge_changes
 from ssi.host.cluster.disks.kept import (
     INCOMING,
-    check_borrowed,
     list_disks,
     measure_disks,
     settle_disks,
@@ -133,6 +134,7 @@ def save(place: ClusterPlace, name: str, remarks: TextIO | None = None) -> float
         else:
             with stopped(place, writes=False):
                 _copy_disks(place.state, work / "new")
+        merge_changes(work / "new" / place.root.name)
         shutil.copy(place.spec, work / "new")
         _sync(work / "new")
         _replace(work / "new", target)

@@ -37,7 +37,7 @@ from ssi.host.cluster.client.options import (
     SWAP_MB,
     StartOptions,
 )
-from ssi.host.cluster.client.prepared import find_root, prepare_root, renew_root
+from ssi.host.cluster.client.prepared import find_base, find_root, prepare_root
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.settings import StartSettings, choose_token, complete, render_settings
 from ssi.host.cluster.disks.changes import can_keep_changes
@@ -225,8 +225,8 @@ def _prepare(request: StartRequest, settings: StartSettings, audience: Audience)
     elif project and project.digest:
         prepared = prepare_root(project, request, audience, _start_silently)
         request = dataclasses.replace(request, prepared=prepared)
-    if request.borrows and not last:
-        request = dataclasses.replace(request, prepared=renew_root(request, _start_silently))
+    if request.borrows and (request.fresh or not last):
+        request = dataclasses.replace(request, prepared=find_base(request))
     spec = dataclasses.replace(request.spec, project=file, preparation=digest)
     return dataclasses.replace(request, spec=spec)
 

@@ -27,6 +27,11 @@ def can_keep_changes(kernel: Path) -> bool:
     return PARAMETER.encode() + b"\0" in kernel.read_bytes()
 
 
+def name_changes(root: Path) -> Path:
+    """Return where the changes of a cluster's or a snapshot's root are, if it has any."""
+    return root.with_suffix(".changes")
+
+
 def make_changes(place: ClusterPlace) -> None:
     """Give a borrowed root a file without any change."""
     sectors = -(-place.root.stat().st_size // SECTOR)
@@ -42,23 +47,25 @@ def _list_written(changes: int) -> Iterator[tuple[int, int]]:
             yield (first + run.start()) * SECTOR, len(run[0]) * SECTOR
 
 
-def merge_changes(place: ClusterPlace) -> None:
-    """Write the changes to a root that is no longer borrowed.
+def apply_changes(changes: Path, root: Path) -> None:
+    """Write the changed sectors to a copy of the root."""
+    with explain_full_disk(root), changes.open("rb") as source, root.open("r+b") as target:
+        for offset, length in _list_written(source.fileno()):
+            data = os.pread(source.fileno(), length, offset)
+            if data != os.pread(target.fileno(), length, offset):  # a hole stays a hole
+                target.seek(offset)
+                target.write(data)
 
-    No node may run; an interrupted merge may be repeated.
+
+def merge_changes(root: Path) -> None:
+    """Write its changes to a root that is no longer borrowed.
+
+    No node may run on that root; an interrupted merge may be repeated.
     """
-    if place.root.is_symlink() or not (place.root.exists() and place.changes.exists()):
+    changes = name_changes(root)
+    if root.is_symlink() or not (root.exists() and changes.exists()):
         return
-    with (
-        explain_full_disk(place.root),
-        place.changes.open("rb") as changes,
-        place.root.open("r+b") as root,
-    ):
-        for offset, length in _list_written(changes.fileno()):
-            data = os.pread(changes.fileno(), length, offset)
-            if data != os.pread(root.fileno(), length, offset):  # a hole stays a hole
-                root.seek(offset)
-                root.write(data)
-    sync_paths(place.root)
-    place.changes.unlink()
-    sync_paths(place.state)
+    apply_changes(changes, root)
+    sync_paths(root)
+    changes.unlink()
+    sync_paths(root.parent)

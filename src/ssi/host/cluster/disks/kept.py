@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.host.cluster.disks.borrowed import check_borrowed, own_stopped_roots
 from ssi.host.cluster.disks.changes import merge_changes
 from ssi.host.cluster.disks.halves import merge_halves
 from ssi.host.cluster.liveness import is_alive
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.cluster.strays import end_strays
-from ssi.host.disk import copy_disk, lock_disk, sync_paths, try_lock
+from ssi.host.disk import lock_disk, sync_paths, try_lock
 from ssi.host.forks import closed_on_fork
 
 INCOMING = "incoming"
@@ -51,33 +52,6 @@ def locked_root(place: ClusterPlace) -> contextlib.AbstractContextManager[int]:
     No other process can lock the root while a kernel that may write to the root lives.
     """
     return closed_on_fork(lambda: _claim_root(place))
-
-
-def borrow_root(place: ClusterPlace, image: Path) -> None:
-    """Make the root a link to an image that others read too. The link has the image's time."""
-    place.root.unlink(missing_ok=True)
-    place.root.symlink_to(image.resolve())
-    os.utime(place.root, ns=2 * (image.stat().st_mtime_ns,), follow_symlinks=False)
-
-
-def check_borrowed(root: Path) -> Path:
-    """Return the path of a root; raises SsiError if it no longer leads to the same image."""
-    if abs(root.stat().st_mtime - root.lstat().st_mtime) >= 1:  # a file system may round times
-        raise SsiError(f"{root.readlink()} has changed since the cluster's start")
-    return root
-
-
-def own_roots(place: ClusterPlace) -> None:
-    """Replace the borrowed roots of a cluster and of its snapshots by copies."""
-    for root in place.root, *place.snapshots.glob(f"*/{place.root.name}"):
-        if root.is_symlink():
-            copy_disk(check_borrowed(root), root, private=True)
-
-
-def own_stopped_roots(place: ClusterPlace) -> None:
-    """As own_roots; no node may run, and the root's file then has all that nodes have written."""
-    own_roots(place)
-    merge_changes(place)
 
 
 def _claim_root(place: ClusterPlace) -> int:
@@ -123,7 +97,7 @@ def settle_disks(place: ClusterPlace) -> None:
         sync_paths(incoming)
     shutil.rmtree(incoming, ignore_errors=True)
     merge_halves(place)
-    merge_changes(place)
+    merge_changes(place.root)
 
 
 @contextlib.contextmanager

@@ -5,8 +5,10 @@ import os
 
 import pytest
 
+from ssi.common.errors import SsiError
+from ssi.host.cluster.disks.borrowed import borrow_root, copy_root
 from ssi.host.cluster.disks.changes import MAP_BYTES, SECTOR, make_changes
-from ssi.host.cluster.disks.kept import borrow_root, stopped
+from ssi.host.cluster.disks.kept import stopped
 from ssi.host.cluster.spec import ClusterPlace
 
 SECTORS = 2 * MAP_BYTES + 3
@@ -23,6 +25,7 @@ def place(empty_home):
     (image := empty_home / "image").write_bytes(OLD)
     borrow_root(place, image)
     make_changes(place)
+    place.spec.touch()
     with place.changes.open("r+b") as file:
         for sector, byte in WRITTEN.items():
             os.pwrite(file.fileno(), byte * SECTOR, sector * SECTOR)
@@ -31,10 +34,33 @@ def place(empty_home):
     return place
 
 
-def test_a_command_that_writes_gets_a_root_with_the_changes(place):
-    image, expected = place.root.readlink(), bytearray(OLD)
+@pytest.fixture
+def expected():
+    expected = bytearray(OLD)
     for sector, byte in WRITTEN.items():
         expected[sector * SECTOR : (sector + 1) * SECTOR] = byte * SECTOR
+    return expected
+
+
+@pytest.mark.parametrize("number", [10001, 10002], ids=["in its own place", "for another cluster"])
+def test_a_copy_through_a_users_link_has_the_changes(place, expected, empty_home, number):
+    (link := empty_home / "link").symlink_to(place.root)
+    (target := ClusterPlace(number)).state.mkdir(exist_ok=True)
+    copy_root(target, link)
+    assert target.root.read_bytes() == expected
+    assert not target.changes.exists()
+    assert (empty_home / "image").read_bytes() == OLD
+
+
+def test_changes_are_not_copied_onto_a_newer_image(place):
+    os.utime(place.root, (1, 1))
+    with pytest.raises(SsiError, match="has changed since"):
+        copy_root(place, place.root)
+    assert place.changes.exists()
+
+
+def test_a_command_that_writes_gets_a_root_with_the_changes(place, expected):
+    image = place.root.readlink()
     with stopped(place):
         assert place.root.read_bytes() == expected
     assert not place.changes.exists()

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A root that is only a link to an image, and the whole copies of such a root."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.host.cluster.disks.changes import apply_changes, merge_changes, name_changes
+from ssi.host.cluster.spec import ROOT, SPEC, ClusterPlace
+from ssi.host.disk import copy_disk
+
+
+def borrow_root(place: ClusterPlace, image: Path) -> None:
+    """Make the root a link to an image that others read too. The link has the image's time."""
+    place.changes.unlink(missing_ok=True)
+    place.root.unlink(missing_ok=True)
+    place.root.symlink_to(image.resolve())
+    os.utime(place.root, ns=2 * (image.stat().st_mtime_ns,), follow_symlinks=False)
+
+
+def check_borrowed(root: Path) -> Path:
+    """Return the path of a root; raises SsiError if it no longer leads to the same image."""
+    # A file system may round times.
+    if root.is_symlink() and abs(root.stat().st_mtime - root.lstat().st_mtime) >= 1:
+        raise SsiError(f"{root.readlink()} has changed since the cluster's start")
+    return root
+
+
+def own_roots(place: ClusterPlace) -> None:
+    """Replace the borrowed roots of a cluster and of its snapshots by copies."""
+    saved = [*place.snapshots.glob(f"*/{ROOT}")]
+    for root in place.root, *saved:
+        if root.is_symlink():
+            copy_disk(check_borrowed(root), root, private=True)
+    for root in saved:
+        merge_changes(root)
+
+
+def own_stopped_roots(place: ClusterPlace) -> None:
+    """As own_roots; no node may run, and the root's file then has all that nodes have written."""
+    own_roots(place)
+    merge_changes(place.root)
+
+
+def find_clusters_root(image: Path) -> Path | None:
+    """Return the root of a cluster or of a snapshot that an existing image is, or links to."""
+    if image.name == ROOT and image.with_name(SPEC).exists():
+        return image
+    return find_clusters_root(image.parent / image.readlink()) if image.is_symlink() else None
+
+
+def find_changes(image: Path) -> Path | None:
+    """Return the file with the writes that an existing image lacks."""
+    root = find_clusters_root(image)
+    return name_changes(root) if root and name_changes(root).exists() else None
+
+
+@contextlib.contextmanager
+def copying_root(image: Path, target: Path) -> Iterator[Path]:
+    """Yield a copy of an image with its changes, which replaces `target` after the block."""
+    changes, partial = find_changes(image), target.with_suffix(".new.partial")
+    if root := find_clusters_root(image):
+        check_borrowed(root)
+    try:
+        copy_disk(image, partial, private=True)
+        if changes:
+            apply_changes(changes, partial)
+        yield partial
+        partial.rename(target)
+    finally:
+        partial.unlink(missing_ok=True)
+
+
+def copy_root(place: ClusterPlace, image: Path) -> None:
+    """Make the root a copy of an image, which may be this very root."""
+    with copying_root(image, place.root):
+        place.changes.unlink(missing_ok=True)
