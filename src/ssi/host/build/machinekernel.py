@@ -13,7 +13,7 @@ from ssi.host.build.digest import digest_files, digest_text
 from ssi.host.build.kernel import TOOLS, compile_tree, make_command
 from ssi.host.build.options import Report
 from ssi.host.build.patches import read_kernel_version
-from ssi.host.build.plan import Artifact, remove
+from ssi.host.build.plan import Artifact, move_file, remove
 from ssi.host.build.releases import CONFIG, offer_packages
 from ssi.host.build.source import source_inputs, use_sources
 from ssi.host.paths import TOP
@@ -76,7 +76,7 @@ def machine_kernel_artifact(source: Path | None, config: str = "", lsmod: str = 
         make = make_command(tree, "KDEB_COMPRESS=gzip", "bindeb-pkg", arch="x86_64")
         compile_tree(tree, make, int(enabled * OBJECTS_AN_OPTION), report)
         artifact.path.parent.mkdir(parents=True, exist_ok=True)
-        next(work.glob("linux-headers-*.deb")).rename(headers_of(artifact.path))
+        move_file(next(work.glob("linux-headers-*.deb")), headers_of(artifact.path))
         return next(work.glob("linux-image-*.deb"))
 
     inputs = {**digest_files([REQUIRED], TOP), **source_inputs(source)}

@@ -155,12 +155,13 @@ def _publish(artifact: Artifact, built: Path) -> None:
     if contents and artifact.path.exists() and digest_file(artifact.path) == contents:
         built.unlink()
     else:
-        _move(built, artifact.path)
+        move_file(built, artifact.path)
     with staged(artifact.record) as partial:
         partial.write_text(json.dumps(record, indent=1) + "\n")
 
 
-def _move(built: Path, target: Path) -> None:
+def move_file(built: Path, target: Path) -> None:
+    """Move a file out of a build directory, which may be on another file system."""
     try:
         built.rename(target)
     except OSError as error:
@@ -206,7 +207,7 @@ def export(artifact: Artifact, target: Path, report: Report) -> None:
     for need in artifact.needs:
         ensure(need, report)
     with explain_disk(cache_dir()), locked(artifact.file, report):
-        _move(_build(artifact, report), target)
+        move_file(_build(artifact, report), target)
 
 
 def remove(path: Path) -> None:
