@@ -48,6 +48,17 @@ with sqlite3.connect("/root/rows.db", timeout=200, isolation_level=None) as rows
     print(*rows.execute("select count(distinct number) from rows").fetchone())
     print(*rows.execute("pragma integrity_check").fetchone())
 """
+BORROWING = """
+import sys
+from ssi.testing import Cluster
+with Cluster(2, separate=False, data=0, options=["--hosts", "a", *sys.argv[1:]]) as cluster:
+    near, far = cluster.nodes
+    image = (cluster.directory / "root.img").readlink()
+    before = image.stat().st_mtime_ns
+    far.run("sh", "-c", "echo synced >note; sync")
+    far.crash()
+    print(near.run("cat", "note").stdout.strip(), image.stat().st_mtime_ns == before)
+"""
 SLEEPER = "sleep 99 & until grep -q '(sleep) S' /proc/$!/stat; do :; done"
 CLAIM = "dd if=/dev/zero of=/root/block bs=4k count=1 conv=notrunc,fsync"
 READ = "dd if=/root/block bs=4k iflag=direct"
@@ -242,6 +253,12 @@ def test_a_plain_cluster_grows_onto_a_host_whose_agent_ends_with_the_supervisor(
         stat = Path(f"/proc/{cluster.status()[1]['pid']}/stat").read_text()
         os.kill(int(stat.split()[3]), signal.SIGKILL)
         wait_until_empty(hosts[1])
+
+
+def test_a_far_node_of_a_test_writes_above_the_prepared_image(ssi, person, hosts):
+    python = "env", f"PYTHONPATH={person.top}/src", f"{person.top}/.venv/bin/python"
+    script = person.start([*python, "-c", BORROWING, *ssi.images.options], stdout=subprocess.PIPE)
+    assert script.communicate()[0] == b"synced True\n"
 
 
 def test_condas_python_serves_on_both_hosts(ssi, person, hosts):
