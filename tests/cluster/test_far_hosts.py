@@ -51,7 +51,7 @@ with sqlite3.connect("/root/rows.db", timeout=200, isolation_level=None) as rows
 BORROWING = """
 import sys
 from ssi.testing import Cluster
-with Cluster(2, separate=False, data=0, options=["--hosts", "a", *sys.argv[1:]]) as cluster:
+with Cluster(2, separate=False, data=0, options=sys.argv[1:]) as cluster:
     near, far = cluster.nodes
     image = (cluster.directory / "root.img").readlink()
     before = image.stat().st_mtime_ns
@@ -257,7 +257,8 @@ def test_a_plain_cluster_grows_onto_a_host_whose_agent_ends_with_the_supervisor(
 
 def test_a_far_node_of_a_test_writes_above_the_prepared_image(ssi, person, hosts):
     python = "env", f"PYTHONPATH={person.top}/src", f"{person.top}/.venv/bin/python"
-    script = person.start([*python, "-c", BORROWING, *ssi.images.options], stdout=subprocess.PIPE)
+    options = "--hosts", hosts[0].name, *ssi.images.options
+    script = person.start([*python, "-c", BORROWING, *options], stdout=subprocess.PIPE)
     assert script.communicate()[0] == b"synced True\n"
 
 
