@@ -65,6 +65,9 @@ class Hosts:
     def disk_of(self, node):
         return self.name_of(node) == MAIN
 
+    def booting(self, _):
+        return contextlib.nullcontext()
+
     async def pause(self, _):
         self.paused_at_s = asyncio.get_running_loop().time()
         await self.world.dawdle()
