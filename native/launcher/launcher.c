@@ -19,6 +19,7 @@
 #include <grp.h>
 #include <limits.h>
 #include <linux/sched.h>
+#include <linux/securebits.h>
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
@@ -40,6 +41,7 @@
 
 #include "filter.h"
 #include "launcher.h"
+#include "../lib/capabilities.h"
 #include "../lib/closed.h"
 #include "../lib/ghostly.h"
 
@@ -91,6 +93,7 @@ struct request {
 /* The settings of the new process, taken from the details. */
 struct spec {
 	const struct launcher_start *start;
+	const struct launcher_capabilities *capabilities; /* NULL: those that follow from the user ID */
 	const uint64_t *limits;
 	const gid_t *groups;
 	const uint32_t *numbers;
@@ -269,6 +272,30 @@ static int give_up_protection(void)
 	return written ? 0 : -1;
 }
 
+/* Changes the user IDs, and sets all capability sets and the securebits. */
+static int set_user(const struct launcher_start *start, const struct launcher_capabilities *wanted)
+{
+	const uint64_t own = permitted_capabilities();
+
+	if (!wanted)
+		return setresuid(start->uid, start->euid, start->euid);
+	/* First the inheritable set, which can only gain capabilities of the bounding set. */
+	if (set_capabilities(own, own, wanted->inheritable) ||
+	    prctl(PR_SET_SECUREBITS, (unsigned long)SECBIT_NO_SETUID_FIXUP) ||
+	    setresuid(start->uid, start->euid, start->euid))
+		return -1;
+	for (unsigned long number = 0; number < 64; number++) {
+		/* EINVAL: this kernel has no such capability. */
+		if (!(wanted->bounding >> number & 1) && prctl(PR_CAPBSET_DROP, number) && errno != EINVAL)
+			return -1;
+		if (wanted->ambient >> number & 1 && prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, number, 0UL, 0UL))
+			return -1;
+	}
+	if (prctl(PR_SET_SECUREBITS, (unsigned long)wanted->securebits))
+		return -1;
+	return set_capabilities(wanted->effective & own, wanted->permitted & own, wanted->inheritable);
+}
+
 static int become(const struct spec *spec)
 {
 	const struct launcher_start *start = spec->start;
@@ -291,7 +318,7 @@ static int become(const struct spec *spec)
 		return -1;
 	if (setresgid(start->gid, start->egid, start->egid))
 		return -1;
-	if (setresuid(start->uid, start->euid, start->euid))
+	if (set_user(start, spec->capabilities))
 		return -1;
 	if (start->flags & LAUNCHER_NO_NEW_PRIVILEGES && prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
 		return -1;
@@ -412,6 +439,11 @@ static void start_job(struct request *request, struct job *job)
 	char *next = request->details;
 	const char *end = request->details + request->size;
 
+	if (start->flags & LAUNCHER_CAPABILITIES) {
+		spec.capabilities = take_numbers(&next, end, 1, sizeof(*spec.capabilities));
+		if (!spec.capabilities)
+			return;
+	}
 	if (start->limits <= RLIM_NLIMITS && start->groups <= NGROUPS_MAX && start->fds < MAX_FDS) {
 		spec.limits = take_numbers(&next, end, start->limits, 2 * sizeof(uint64_t));
 		spec.groups = take_numbers(&next, end, start->groups, sizeof(gid_t));

@@ -36,10 +36,16 @@ struct launcher_request_head {
 enum launcher_flags {
 	LAUNCHER_SESSION = 1, /* the new process leads its own session */
 	LAUNCHER_NO_NEW_PRIVILEGES = 2,
-	LAUNCHER_IN_PLACE = 8,	  /* the stand-in itself execs: no reply, and no further requests */
-	LAUNCHER_NAMED = 16,	  /* the first word is the program's path, the others are its argv */
-	LAUNCHER_VISITORS = 4,	  /* a stand-in below which the directory is /dev */
-	LAUNCHER_SUBSTITUTE = 32, /* a stand-in for the number in `group`, which is taken */
+	LAUNCHER_IN_PLACE = 8,	    /* the stand-in itself execs: no reply, and no further requests */
+	LAUNCHER_NAMED = 16,	    /* the first word is the program's path, the others are its argv */
+	LAUNCHER_VISITORS = 4,	    /* a stand-in below which the directory is /dev */
+	LAUNCHER_SUBSTITUTE = 32,   /* a stand-in for the number in `group`, which is taken */
+	LAUNCHER_CAPABILITIES = 64, /* the details begin with struct launcher_capabilities */
+};
+
+/* The capabilities of the new process before its exec; bit n stands for capability n. */
+struct launcher_capabilities {
+	uint64_t effective, permitted, inheritable, ambient, bounding, securebits;
 };
 
 struct launcher_adopt {

@@ -1,11 +1,16 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * The caller's IDs, with which the porter performs a call.
+ * The caller's credentials, with which the porter performs a call.
  */
 #include "porter.h"
 
 #include <grp.h>
 #include <limits.h>
+#include <sys/fsuid.h>
+
+#include "../lib/capabilities.h"
+
+bool acts_for_caller;
 
 struct given read_given(const struct call *call)
 {
@@ -24,20 +29,58 @@ struct given read_given(const struct call *call)
 	return given;
 }
 
-/* The saved user ID stays root's, so the user cannot signal the process that acts for the user. A
- * caller that is root needs no change of IDs. */
+static uint64_t own_capabilities(void)
+{
+	static uint64_t own;
+
+	if (!own)
+		own = permitted_capabilities();
+	return own;
+}
+
+bool use_capabilities(uint64_t capabilities)
+{
+	return !set_capabilities(capabilities & own_capabilities(), own_capabilities(), 0);
+}
+
+static bool is_like_porter(const struct frame_caller *caller)
+{
+	return !caller->uid && !caller->fsuid && !(own_capabilities() & ~caller->capabilities);
+}
+
+/* Whether the effective user ID alone gives the caller's credentials: it clears the effective capabilities. */
+static bool is_ordinary_user(const struct frame_caller *caller)
+{
+	return caller->uid && !caller->capabilities && caller->fsuid == caller->uid && caller->fsgid == caller->gid;
+}
+
+/* The real and saved user IDs stay root's, so the user cannot signal the process that acts for the user. */
 bool become(const struct given *given)
 {
 	const struct frame_caller *caller = &given->caller;
 
-	return !caller->uid ||
-	       (!setgroups(caller->groups, given->groups) && !setresgid((gid_t)-1, caller->gid, (gid_t)-1) &&
-		!setresuid((uid_t)-1, caller->uid, (uid_t)-1));
+	acts_for_caller = true;
+	if (is_like_porter(caller))
+		return true;
+	if (setgroups(caller->groups, given->groups) || setresgid((gid_t)-1, caller->gid, (gid_t)-1) ||
+	    setresuid((uid_t)-1, caller->uid, (uid_t)-1))
+		return false;
+	if (is_ordinary_user(caller))
+		return true;
+	if (!use_capabilities(UINT64_MAX))
+		return false;
+	(void)setfsgid(caller->fsgid);
+	(void)setfsuid(caller->fsuid);
+	return use_capabilities(caller->capabilities);
 }
 
 void become_root(const struct given *given)
 {
-	if (given->caller.uid &&
-	    (setresuid((uid_t)-1, 0, (uid_t)-1) || setresgid((gid_t)-1, 0, (gid_t)-1) || setgroups(0, NULL)))
+	acts_for_caller = false;
+	if (is_like_porter(&given->caller))
+		return;
+	if (setresuid((uid_t)-1, 0, (uid_t)-1) ||
+	    (!is_ordinary_user(&given->caller) && !use_capabilities(UINT64_MAX)) ||
+	    setresgid((gid_t)-1, 0, (gid_t)-1) || setgroups(0, NULL))
 		abort();
 }

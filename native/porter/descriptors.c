@@ -14,6 +14,8 @@
 #include <sys/sysmacros.h>
 #include <termios.h>
 
+#include "controls.h"
+
 bool has_offsets;
 
 enum {
@@ -157,6 +159,23 @@ static void do_ioctl(struct call *call, int fd)
 		answer(call, result, room, call->head.size);
 }
 
+/*
+ * The porter does not know who uses an inherited or passed descriptor. So it has no capabilities for the ioctls
+ * that check one, such as TIOCSTI and F_SETPIPE_SZ.
+ */
+static void attempt_ioctl(struct call *call, int fd)
+{
+	const struct control *control = find_control(call->head.value);
+	const bool checks = call->head.value == F_SETPIPE_SZ || (control && control->flags & CONTROL_DEVICE);
+	const bool drops = checks && !acts_for_caller;
+
+	if (drops && !use_capabilities(0))
+		abort();
+	do_ioctl(call, fd);
+	if (drops && !use_capabilities(UINT64_MAX))
+		abort();
+}
+
 static void attempt_watch(struct call *call, int fd)
 {
 	const short events = (short)call->head.value, seen = poll_now(fd, events);
@@ -211,7 +230,7 @@ void attempt_on(struct call *call, int fd)
 		return;
 	case OPERATION_IOCTL:
 	case OPERATION_IOCTL_VALUE:
-		do_ioctl(call, fd);
+		attempt_ioctl(call, fd);
 		return;
 	case OPERATION_WATCH:
 		attempt_watch(call, fd);

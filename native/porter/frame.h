@@ -192,10 +192,12 @@ static inline bool is_repeatable(uint8_t operation)
 	return operation == OPERATION_WATCH || operation == OPERATION_CLOSE;
 }
 
-/* The caller's effective IDs. `groups` group IDs follow, then the rest of the data. */
+/* The caller's effective credentials. `groups` group IDs follow, then the rest of the data. */
 struct frame_caller {
 	uint32_t pid, uid, gid, groups;
-};
+	uint32_t fsuid, fsgid;
+	uint64_t capabilities; /* none for a caller in a user namespace */
+} __attribute__((packed, aligned(4)));
 
 /* The header of a snapshot. A higher version is newer. */
 struct frame_kept {

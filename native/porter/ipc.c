@@ -2,7 +2,7 @@
 /*
  * This node's System V IPC objects, as processes of other nodes use them.
  *
- * The porter makes the system call with the caller's IDs; a worker makes the calls that block. A
+ * The porter makes the system call with the caller's credentials; a worker makes the calls that block. A
  * process that uses SEM_UNDO has a holder, which owns the adjustments: the kernel applies them when
  * the holder exits.
  */
@@ -226,7 +226,7 @@ static bool changes(const struct frame *head)
 	}
 }
 
-/* Performs the call with the caller's IDs. */
+/* Performs the call with the caller's credentials. */
 static struct outcome perform(const struct call *call, int fd, bool waits)
 {
 	const struct given given = read_given(call);
@@ -412,7 +412,9 @@ static bool set_next(uint32_t kind, int id)
 
 static int64_t make_object(uint64_t object, const struct about *about)
 {
-	const struct given creator = { .caller = { .uid = about->cuid, .gid = about->cgid } };
+	const struct given creator = {
+		.caller = { .uid = about->cuid, .gid = about->cgid, .fsuid = about->cuid, .fsgid = about->cgid },
+	};
 	const struct frame request = {
 		.end = FRAME_IPC(kind_of(object), about->key),
 		.offset = about->count,
@@ -473,7 +475,7 @@ static void make_undo(int id, const struct undo *undo, const int32_t *values, ui
 	struct {
 		struct frame_caller caller;
 		struct sembuf operations[MOST_SEMAPHORES];
-	} given = { .caller = { .pid = undo->pid } };
+	} given = { .caller = { .pid = undo->pid, .capabilities = UINT64_MAX } };
 	struct frame head = {
 		.type = FRAME_CALL,
 		.kind = KIND_IPC,

@@ -324,9 +324,13 @@ struct given {
 };
 
 struct given read_given(const struct call *call);
-/* Takes the caller's effective IDs until become_root(). */
+/* Takes the caller's effective credentials until become_root(). */
 bool become(const struct given *given);
 void become_root(const struct given *given);
+/* Whether become() is in effect. */
+extern bool acts_for_caller;
+/* Makes these of the porter's capabilities the effective ones. */
+bool use_capabilities(uint64_t capabilities);
 
 /* -- where files are: root.c ---------------------------------------------------------------------- */
 

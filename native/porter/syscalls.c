@@ -42,7 +42,7 @@ struct parsed {
 
 static int listener = -1, signals = -1;
 static struct seccomp_notif *held;
-static ino_t own_space;
+static ino_t own_ipc_space, own_user_space;
 
 static struct seccomp_notif *find_held(uint64_t id)
 {
@@ -132,7 +132,26 @@ static unsigned long read_number(const char *status, const char *key, int place)
 	return value;
 }
 
-/* Puts the caller's IDs and groups at `place`; returns their length, 0 if the caller is gone. */
+/* Returns the inode of a thread's namespace; 0 if the thread is gone. */
+static ino_t find_space(uint32_t thread, const char *kind)
+{
+	char path[32];
+	struct stat space;
+
+	(void)snprintf(path, sizeof(path), "/proc/%u/ns/%s", thread, kind);
+	return stat(path, &space) ? 0 : space.st_ino;
+}
+
+/* The capabilities of a thread in a user namespace do not count outside. */
+static uint64_t read_capabilities(uint32_t thread, const char *status)
+{
+	const char *at = strstr(status, "\nCapEff:");
+	const uint64_t effective = at ? strtoull(at + strlen("\nCapEff:"), NULL, 16) : 0;
+
+	return effective && find_space(thread, "user") == own_user_space ? effective : 0;
+}
+
+/* Puts the caller's credentials and groups at `place`; returns their length, 0 if the caller is gone. */
 static size_t put_caller(const struct seccomp_notif *call, unsigned char *place, size_t room)
 {
 	static char status[MOST_STATUS];
@@ -144,6 +163,9 @@ static size_t put_caller(const struct seccomp_notif *call, unsigned char *place,
 	caller.pid = (uint32_t)read_number(status, "\nTgid:", 0);
 	caller.uid = (uint32_t)read_number(status, "\nUid:", 1);
 	caller.gid = (uint32_t)read_number(status, "\nGid:", 1);
+	caller.fsuid = (uint32_t)read_number(status, "\nUid:", 3);
+	caller.fsgid = (uint32_t)read_number(status, "\nGid:", 3);
+	caller.capabilities = read_capabilities(call->pid, status);
 	at = strstr(status, "\nGroups:");
 	at = at ? at + strlen("\nGroups:") : NULL;
 	while (at && *at && sizeof(caller) + (caller.groups + 1) * sizeof(gid_t) <= room) {
@@ -162,11 +184,9 @@ static size_t put_caller(const struct seccomp_notif *call, unsigned char *place,
 /* The objects of a private IPC namespace are local to the caller's node. */
 static bool is_in_own_space(const struct seccomp_notif *call)
 {
-	char path[32];
-	struct stat space;
+	const ino_t space = find_space(call->pid, "ipc");
 
-	(void)snprintf(path, sizeof(path), "/proc/%u/ns/ipc", call->pid);
-	return !stat(path, &space) && space.st_ino != own_space;
+	return space && space != own_ipc_space;
 }
 
 /* Other nodes must learn of the exit of a process that uses SEM_UNDO on their objects. */
@@ -474,8 +494,8 @@ void take_listener(int fd)
 	(void)epoll_ctl(signals, EPOLL_CTL_ADD, fd, &event);
 	if (!is_first)
 		return;
-	(void)stat("/proc/self/ns/ipc", &space);
-	own_space = space.st_ino;
+	own_ipc_space = stat("/proc/self/ns/ipc", &space) ? 0 : space.st_ino;
+	own_user_space = stat("/proc/self/ns/user", &space) ? 0 : space.st_ino;
 	held = map_file(HELD, SLOTS * sizeof(*held));
 	/* Resumes the calls of an earlier porter that was killed. */
 	for (struct seccomp_notif *one = held; one < held + SLOTS; one++)

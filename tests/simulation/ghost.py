@@ -124,6 +124,9 @@ class Line:
         self.report(GhostReport.HELLO, data=bytes(24))
         self.task = self.ssid.spawn(self.ssid.serve_ghost(self, ghost.target, ghost.command))
 
+    def read_caller(self):
+        return self.ssid.kernel.read_caller(self.pid)
+
     def report(self, kind, number=0, result=0, data=b""):
         self._reports.put_nowait(struct.pack("=IIQq", kind, 0, number, result) + data)
 

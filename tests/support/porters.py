@@ -49,7 +49,7 @@ def compile_porter(directory: Path) -> Path:
 
 def pack_caller(uid: int = 0, pid: int = 7) -> bytes:
     """Return struct frame_caller."""
-    return struct.pack("4I", pid, uid, uid, 0)
+    return struct.pack("=6IQ", pid, uid, uid, 0, uid, uid, 0 if uid else 2**64 - 1)
 
 
 def pack_name(number: int) -> bytes:

@@ -11,6 +11,7 @@ from rich.console import Console
 from rich.table import Table
 
 from ssi.cli.output import print_line
+from ssi.common.textfile import make_printable
 
 
 def print_table(
@@ -20,12 +21,12 @@ def print_table(
     numbers: Collection[str] = (),
     cut: bool = False,
 ) -> None:
-    """Print `rows` below `headings`.
+    """Print `rows` below `headings`, without control characters.
 
     The columns in `numbers` are right-aligned. With `cut`, the last column is truncated to fit
     the terminal.
     """
-    lines = [[str(cell) for cell in row] for row in rows]
+    lines = [[make_printable(str(cell)) for cell in row] for row in rows]
     widths = [2 + max(map(cell_len, column)) for column in zip(headings, *lines, strict=True)]
     if cut and sys.stdout.isatty():
         space = max(len(headings[-1]), Console().width - sum(widths[:-1]))

@@ -23,6 +23,8 @@ from ssi import api
 from ssi.common.errors import TimedOut, UsageError
 from ssi.host.build import compiled, native
 from ssi.host.paths import NATIVE
+from ssi.node.base.caller import read_caller
+from ssi.node.base.capabilities import Capability
 from ssi.node.userland.local import LocalRequest, Output
 from support import children
 from support.local import Serving, SmallCluster, serving
@@ -466,10 +468,15 @@ def test_library_finds_an_address(library: ctypes.CDLL) -> None:
     assert ctypes.get_errno() == errno.EINVAL
 
 
+def may_change_states() -> bool:
+    """Root in a container lacks the capability."""
+    return not os.getuid() and read_caller(os.getpid()).has(Capability.SYS_ADMIN)
+
+
 def test_library_changes_a_state(library: ctypes.CDLL, running: Serving) -> None:
     info = NodeInfo(state=SHUTDOWN)
     done = library.clusternode_setinfo(2, 1, ctypes.sizeof(info), ctypes.byref(info))
-    if os.getuid():
+    if not may_change_states():
         assert (done, ctypes.get_errno()) == (-1, errno.EPERM)
         return
     assert done == 0
@@ -623,7 +630,7 @@ def test_python_waits_for_a_transition(running: Serving) -> None:
 
 @pytest.mark.usefixtures("python_api")
 def test_python_changes_a_state(running: Serving) -> None:
-    if os.getuid():
+    if not may_change_states():
         with pytest.raises(api.Denied):
             api.set_state(2, "SHUTDOWN")
         return

@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import dataclasses
 import errno
+import functools
 import os
 import resource
 import struct
@@ -13,6 +15,14 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Annotated
 
 from ssi.common.wire import Record
+from ssi.node.base.capabilities import (
+    ALL_CAPABILITIES,
+    NO_CAPABILITIES,
+    Capabilities,
+    Capability,
+    parse_capabilities,
+    read_own_capabilities,
+)
 from ssi.node.base.processes import read_status
 from ssi.node.base.smallfiles import read_record
 
@@ -28,7 +38,7 @@ MAX_PACKED = 4096
 _LIMIT_NAME = 26
 """Characters of a line of /proc/PID/limits."""
 
-_PACKED = struct.Struct("=4I")
+_PACKED = struct.Struct("=6IQ")
 
 judged: contextvars.ContextVar[tuple[int, Callable[[], bool]]] = contextvars.ContextVar(
     "judged", default=(0, lambda: True)
@@ -41,35 +51,82 @@ thread calls the function after opening the file (seccomp_unotify(2)).
 
 
 class Caller(Record):
-    """Real, effective and saved IDs, and the PID that a signal's receiver sees as the sender."""
+    """A thread's credentials, and the PID that a signal's receiver sees as the sender."""
 
     pid: Pid
     uids: tuple[Uid, Uid, Uid]
     gids: tuple[Uid, Uid, Uid]
+    """Real, effective and saved IDs."""
     groups: tuple[Uid, ...]
+    capabilities: Capabilities = NO_CAPABILITIES
+    """As they count in the initial user namespace."""
+    fs_ids: tuple[Uid, Uid] | None = None
+    """The file system user and group IDs, if they differ from the effective IDs."""
+    no_new_privileges: bool = False
+    has_user_namespace: bool = False
+
+    def has(self, capability: Capability) -> bool:
+        """Return whether the caller has an effective capability."""
+        return bool(self.capabilities.effective >> capability & 1)
+
+    @property
+    def file_ids(self) -> tuple[int, int]:
+        """The user and group IDs that count for access to files."""
+        return self.fs_ids or (self.uids[1], self.gids[1])
+
+    @property
+    def changed_capabilities(self) -> Capabilities | None:
+        """The capabilities; None if they are those that a login of this user gets."""
+        own = read_own_capabilities()
+        usual = dataclasses.replace(own, effective=0, permitted=0) if self.uids[1] else own
+        return None if self.capabilities == usual else self.capabilities
 
     def pack(self) -> bytes:
         """Return the caller as struct frame_caller of native/porter/frame.h."""
         groups = self.groups[:MAX_PACKED]
-        head = _PACKED.pack(self.pid, self.uids[1], self.gids[1], len(groups))
+        ids = self.uids[1], self.gids[1], len(groups), *self.file_ids
+        head = _PACKED.pack(self.pid, *ids, self.capabilities.effective)
         return head + struct.pack(f"={len(groups)}I", *groups)
+
+
+ROOT = Caller(1, (0, 0, 0), (0, 0, 0), (), Capabilities(ALL_CAPABILITIES, ALL_CAPABILITIES))
+"""The credentials for ssid's own requests."""
 
 
 def read_caller(thread: int) -> Caller:
     """Return a local thread's credentials; raises ProcessLookupError if the thread is gone."""
     status = read_status(thread)
+    # In this order: a thread can enter a user namespace, but never leave it.
+    has_user_namespace = _read_user_namespace(thread) != _read_own_user_namespace()
     _check_waits(thread)
-    return parse_caller(status)
+    return parse_caller(status, has_user_namespace=has_user_namespace)
 
 
-def parse_caller(fields: Mapping[str, list[str]]) -> Caller:
-    """Return the credentials in these fields of /proc/PID/status."""
-    uids, gids = ([int(word) for word in fields[key][:3]] for key in ("Uid", "Gid"))
+def _read_user_namespace(thread: int) -> str:
+    try:
+        return os.readlink(f"/proc/{thread}/ns/user")
+    except OSError as error:
+        raise ProcessLookupError(thread) from error
+
+
+@functools.cache
+def _read_own_user_namespace() -> str:
+    return _read_user_namespace(os.getpid())
+
+
+def parse_caller(status: Mapping[str, list[str]], *, has_user_namespace: bool) -> Caller:
+    """Return the credentials in /proc/PID/status."""
+    uids, gids = ([int(word) for word in status[key]] for key in ("Uid", "Gid"))
+    fs_ids = uids[3], gids[3]
     return Caller(
-        int(fields["Tgid"][0]),
+        int(status["Tgid"][0]),
         (uids[0], uids[1], uids[2]),
         (gids[0], gids[1], gids[2]),
-        tuple(int(word) for word in fields["Groups"]),
+        tuple(int(word) for word in status["Groups"]),
+        NO_CAPABILITIES if has_user_namespace else parse_capabilities(status),
+        None if fs_ids == (uids[1], gids[1]) else fs_ids,
+        status["NoNewPrivs"] == ["1"],
+        has_user_namespace,
     )
 
 

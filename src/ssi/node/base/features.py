@@ -12,6 +12,7 @@ from pathlib import Path
 
 from ssi.common.wire import Value
 from ssi.node.base.libc import syscall
+from ssi.node.base.processes import read_status
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.usage import read_total
 
@@ -112,6 +113,11 @@ NAMES = Feature(
 GATES = Feature(
     "gates", Path("/dev/gates").exists, "a family that moves may miss a signal or a Unix client"
 )
+SECUREBITS = Feature(
+    "securebits",
+    lambda: "Securebits" in read_status(os.getpid()),
+    "a command on another node loses its securebits, except root's noroot",
+)
 
 ALL = (
     # The newest of the patches of gfs2 stands for all: an older package lacks some.
@@ -134,6 +140,7 @@ ALL = (
     GATES,
     LOCALHOST,
     NAMES,
+    SECUREBITS,
     Feature("terminals", _option("devpts", "first", "0"), "all nodes have a /dev/pts/0"),
     Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),
     Feature("positions", _function("file_hold_pos"), "inherited files are streams on another node"),

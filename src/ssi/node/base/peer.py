@@ -4,16 +4,23 @@
 from __future__ import annotations
 
 import ctypes
+import dataclasses
+import errno
 import os
 import socket
 import struct
 
+from ssi.common.errors import Denied
 from ssi.common.wire import Record
-from ssi.node.base.caller import PidOrZero, Uid
+from ssi.node.base import features
+from ssi.node.base.caller import Caller, PidOrZero, Uid, read_caller
+from ssi.node.base.capabilities import SECBIT_NOROOT, SECBIT_NOROOT_LOCKED
 from ssi.node.base.libc import LIBC
+from ssi.node.base.smallfiles import closing_fd, is_readable
 
 SO_PEERGROUPS = 59
-"""From the kernel's asm-generic/socket.h; Python's socket module lacks the constant."""
+SO_PEERPIDFD = 77
+"""From the kernel's asm-generic/socket.h; Python's socket module lacks these constants."""
 
 NGROUPS_MAX = 65536
 
@@ -36,6 +43,48 @@ def read_peer(connection: socket.socket) -> Peer:
     data = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     pid, uid, gid = _CREDENTIALS.unpack(data)
     return Peer(pid, uid, gid, _read_groups(connection))
+
+
+def read_peer_caller(connection: socket.socket, peer: Peer) -> Caller:
+    """Return the full credentials of `peer`; raises Denied, ProcessLookupError."""
+    caller = read_caller(peer.pid)
+    if _has_exited(connection):  # its PID may be another process's
+        raise ProcessLookupError(peer.pid)
+    caller = limit_to_peer(caller, peer)
+    return caller if features.SECUREBITS else infer_noroot(caller)
+
+
+def _has_exited(connection: socket.socket) -> bool:
+    try:
+        pidfd = connection.getsockopt(socket.SOL_SOCKET, SO_PEERPIDFD)
+    except OSError as error:
+        return error.errno != errno.ENOPROTOOPT  # a kernel before 6.5 cannot tell
+    with closing_fd(pidfd):
+        return is_readable(pidfd)
+
+
+def limit_to_peer(caller: Caller, peer: Peer) -> Caller:
+    """Return `caller` without the privileges that an exec may have added since its connect().
+
+    A process can connect, leave the socket to a child, and execute a program that is set-user-ID
+    or has file capabilities. Such a program has no ambient capabilities. Raises Denied.
+    """
+    if (caller.uids[1], caller.gids[1]) != (peer.uid, peer.gid):
+        raise Denied("the calling process has changed its user or group since it connected")
+    sets = caller.capabilities
+    if peer.uid or sets.securebits & SECBIT_NOROOT:
+        effective = sets.effective & sets.ambient
+        sets = dataclasses.replace(sets, effective=effective, permitted=sets.ambient)
+    return dataclasses.replace(caller, groups=peer.groups, capabilities=sets)
+
+
+def infer_noroot(caller: Caller) -> Caller:
+    """Set SECBIT_NOROOT if root lacks capabilities that its last exec would have granted."""
+    sets = caller.capabilities
+    if caller.uids[1] or caller.no_new_privileges or not sets.bounding & ~sets.permitted:
+        return caller
+    sets = dataclasses.replace(sets, securebits=SECBIT_NOROOT | SECBIT_NOROOT_LOCKED)
+    return dataclasses.replace(caller, capabilities=sets)
 
 
 def _read_groups(connection: socket.socket) -> tuple[int, ...]:

@@ -1,26 +1,27 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Groups, limits, scheduling and CPU affinity of foreign processes.
 
-The ssid of the process's node makes the call with the caller's bytes. That ssid first refuses any
-call that the kernel would refuse the caller.
+The ssid of the process's node makes the call, with the caller's bytes and credentials.
 """
 
 from __future__ import annotations
 
 import ctypes
+import dataclasses
 import enum
 import errno
 import functools
 import os
 import resource
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Value, Word
 from ssi.node.base.caller import Caller, read_caller, read_memory
+from ssi.node.base.capabilities import Capability
+from ssi.node.base.impersonation import is_like_ssid, run_as
 from ssi.node.base.libc import syscall
-from ssi.node.base.processes import join_masks, read_status
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import Inquiry, Reply, reply_to
@@ -42,21 +43,7 @@ ATTRIBUTES = struct.Struct("=IIQiIQQQII")
 """sched_attr: size, policy, flags, nice, priority, then the fields for deadlines and clamps."""
 SCHED_ATTR_SIZE_VER0 = 48
 
-# The flags of sched_attr.
-SCHED_FLAG_RESET_ON_FORK = 1
-SCHED_FLAG_KEEP_POLICY = 8
-SCHED_FLAG_KEEP_PARAMS = 16
-SCHED_FLAG_ALL = 127
-
-# The value of ioprio_set has its class above these bits, and its level in the lowest three.
-IOPRIO_CLASS_SHIFT = 13
-IOPRIO_CLASS_RT = 1
-IOPRIO_CLASS_IDLE = 3
 IOPRIO_WHO_PROCESS = 1
-
-SCHED_DEADLINE = 6
-_REALTIME = {os.SCHED_FIFO, os.SCHED_RR}
-_FAIR = {os.SCHED_OTHER, os.SCHED_BATCH, os.SCHED_IDLE}
 
 
 class ArgumentRole(enum.Enum):
@@ -123,6 +110,9 @@ LAYOUTS: Mapping[str, Layout] = {
     ),
 }
 
+_SETTERS = frozenset(name for name in LAYOUTS if "set" in name)
+"""The calls that the kernel judges by the effective credentials. The getters need no permission."""
+
 
 class Attempt(Inquiry, kind="attribute"):
     """A caller's system call on a process of this node."""
@@ -178,7 +168,8 @@ class AttributeCalls:
         return CallVerdict(reply.result, written=(target, taken) if target else None)
 
     async def _answer(self, attempt: Attempt) -> Reply:
-        return reply_to(lambda: make_call(attempt))
+        (reply,) = await make_calls(attempt, [attempt.pid])
+        return reply
 
 
 def read_attributes(read: Callable[[int], bytes]) -> bytes | None:
@@ -196,9 +187,29 @@ def read_attributes(read: Callable[[int], bytes]) -> bytes | None:
     return (head + given[4 : ATTRIBUTES.size]).ljust(ATTRIBUTES.size, b"\0")
 
 
-def make_call(attempt: Attempt) -> Reply:
-    """Make a permitted call; return its result, and the bytes it wrote. Raises OSError."""
-    check(attempt)
+async def make_calls(attempt: Attempt, pids: Sequence[int]) -> list[Reply]:
+    """Make the call on each of these local threads, as far as its caller is permitted to."""
+
+    def call(pid: int) -> Reply:
+        return reply_to(lambda: _make_call(dataclasses.replace(attempt, pid=pid)))
+
+    caller = attempt.caller
+    if attempt.name not in _SETTERS or is_like_ssid(caller):
+        return list(map(call, pids))
+    replies = await run_as(caller, lambda: list(map(call, pids)))
+    real, effective, saved = caller.uids
+    if attempt.name == "ioprio_set" and real != effective:
+        # This call accepts the real user ID too, which run_as does not take.
+        swapped = dataclasses.replace(caller, uids=(effective, real, saved))
+        again = await run_as(swapped, lambda: list(map(call, pids)))
+        return [new if old.error else old for old, new in zip(replies, again, strict=True)]
+    return replies
+
+
+def _make_call(attempt: Attempt) -> Reply:
+    """Return the result of the call, and the bytes that it wrote; raises OSError."""
+    if attempt.name == "prlimit64":
+        _check_limit(attempt)
     layout = LAYOUTS[attempt.name]
     size = layout.size_for(attempt.value)
     taken = ctypes.create_string_buffer(size) if attempt.takes and size else None
@@ -219,22 +230,13 @@ def make_call(attempt: Attempt) -> Reply:
     return Reply(result=result, data=taken.raw[: result or None] if taken else b"")
 
 
-# -- the kernel's rules --------------------------------------------------------------------------
-
-
-def owns(caller: Caller, target: Caller, capabilities: int) -> bool:
-    """Return whether `caller` may change where and how `target` runs, which has those capabilities.
-
-    A caller other than root counts as having no capabilities, and cannot change a target with any.
-    """
-    effective = caller.uids[1]
-    return effective == 0 or (effective in target.uids[:2] and not capabilities)
+# -- prlimit(2), whose rule takes the real IDs, so that the kernel cannot be asked -----------------
 
 
 def may_limit(caller: Caller, target: Caller) -> bool:
     """Return whether `caller` may see and change limits of `target`."""
     same = set(target.uids) == {caller.uids[0]} and set(target.gids) == {caller.gids[0]}
-    return same or caller.uids[1] == 0
+    return same or caller.has(Capability.SYS_RESOURCE)
 
 
 def raises_hard(old: tuple[int, int], new: tuple[int, int]) -> bool:
@@ -242,139 +244,14 @@ def raises_hard(old: tuple[int, int], new: tuple[int, int]) -> bool:
     return old[1] != -1 and (new[1] == -1 or new[1] > old[1])
 
 
-def may_schedule(was: int, policy: int, *, is_owner: bool) -> bool:
-    """Return whether a caller other than root may change a process's policy from `was`.
-
-    Only root may set a realtime policy, as in the kernel where no limit says otherwise. Only root
-    may lift SCHED_IDLE or SCHED_RESET_ON_FORK.
-    """
-    if not is_owner or was & os.SCHED_RESET_ON_FORK & ~policy:
-        return False
-    was, policy = was & ~os.SCHED_RESET_ON_FORK, policy & ~os.SCHED_RESET_ON_FORK
-    return policy in _FAIR and (was != os.SCHED_IDLE or policy == os.SCHED_IDLE)
-
-
-def is_policy(policy: int, priority: int) -> bool:
-    """Return whether the kernel knows such a policy, with that priority."""
-    policy &= ~os.SCHED_RESET_ON_FORK
-    if policy in _FAIR:
-        return priority == 0
-    return policy in _REALTIME and 1 <= priority <= 99
-
-
-def may_set_attributes(was: int, nice: tuple[int, int], policy: int, *, is_owner: bool) -> bool:
-    """Return whether a caller other than root may change a process's policy and niceness.
-
-    `nice` is the old and the new niceness.
-    """
-    gains = policy in {os.SCHED_OTHER, os.SCHED_BATCH} and nice[1] < nice[0]
-    return may_schedule(was, policy, is_owner=is_owner) and not gains
-
-
-def is_io_priority(value: int) -> bool:
-    """Return whether the kernel knows such a priority of input and output."""
-    kind, level = value >> IOPRIO_CLASS_SHIFT & 7, value & 7
-    return kind <= IOPRIO_CLASS_IDLE and (kind != 0 or not level)
-
-
-def may_prioritise(caller: Caller, target: Caller, value: int, capabilities: int) -> bool:
-    """Return whether `caller` may give `target` that priority of input and output."""
-    if caller.uids[1] == 0:
-        return True
-    is_own = target.uids[0] in caller.uids[:2] and not capabilities
-    return is_own and value >> IOPRIO_CLASS_SHIFT & 7 != IOPRIO_CLASS_RT
-
-
-def check(attempt: Attempt) -> None:
+def _check_limit(attempt: Attempt) -> None:
     """Raise OSError if the caller lacks permission; leave invalid calls to the kernel."""
-    allows = _RULES.get(attempt.name)
-    if allows and not allows(attempt, read_caller(attempt.pid)):
+    caller = attempt.caller
+    if caller.has(Capability.SYS_RESOURCE):
+        return
+    is_permitted = may_limit(caller, read_caller(attempt.pid))
+    if is_permitted and attempt.given and attempt.value < RLIM_NLIMITS:
+        soft, hard = (-1 if one == 2**64 - 1 else one for one in _LIMIT.unpack(attempt.given))
+        is_permitted = not raises_hard(resource.prlimit(attempt.pid, attempt.value), (soft, hard))
+    if not is_permitted:
         raise PermissionError(errno.EPERM, "not allowed")
-
-
-def _read_capabilities(thread: int) -> int:
-    """Return a local thread's permitted capabilities; raises OSError if the thread is gone."""
-    return join_masks(read_status(thread), "CapPrm")
-
-
-def _refuse_unknown() -> None:
-    # ssid refuses unknown values itself: the kernel may know more values, and ssid calls as root.
-    raise OSError(errno.EINVAL, "unknown policy, priority or flag")
-
-
-def _allows_nice(attempt: Attempt, target: Caller) -> bool:
-    if not owns(attempt.caller, target, 0):
-        return False
-    nice, was = max(-20, as_int(attempt.value)), os.getpriority(os.PRIO_PROCESS, attempt.pid)
-    if attempt.caller.uids[1] and nice < was:
-        raise PermissionError(errno.EACCES, "not allowed")
-    return True
-
-
-def _allows_affinity(attempt: Attempt, target: Caller) -> bool:
-    return not attempt.given or owns(attempt.caller, target, _read_capabilities(attempt.pid))
-
-
-def _allows_limit(attempt: Attempt, target: Caller) -> bool:
-    if not may_limit(attempt.caller, target):
-        return False
-    if not attempt.given or attempt.caller.uids[1] == 0 or attempt.value >= RLIM_NLIMITS:
-        return True
-    soft, hard = (_as_limit(value) for value in _LIMIT.unpack(attempt.given))
-    return not raises_hard(resource.prlimit(attempt.pid, attempt.value), (soft, hard))
-
-
-def _as_limit(value: int) -> int:
-    return -1 if value == 2**64 - 1 else value
-
-
-def _allows_policy(attempt: Attempt, target: Caller) -> bool:
-    was = os.sched_getscheduler(attempt.pid)
-    policy = was if attempt.name == "sched_setparam" else attempt.value
-    if not attempt.given or not is_policy(policy, _PRIORITY.unpack(attempt.given)[0]):
-        return True
-    is_owner = owns(attempt.caller, target, _read_capabilities(attempt.pid))
-    return attempt.caller.uids[1] == 0 or may_schedule(was, policy, is_owner=is_owner)
-
-
-def _allows_attributes(attempt: Attempt, target: Caller) -> bool:
-    if not attempt.given or attempt.caller.uids[1] == 0:
-        return True
-    pid = attempt.pid
-    was, was_nice = os.sched_getscheduler(pid), os.getpriority(os.PRIO_PROCESS, pid)
-    _, policy, flags, nice, priority, *_ = ATTRIBUTES.unpack(attempt.given)
-    if flags & SCHED_FLAG_KEEP_PARAMS:
-        nice = was_nice
-        if was & ~os.SCHED_RESET_ON_FORK in _REALTIME:
-            priority = os.sched_getparam(pid).sched_priority
-    if flags & SCHED_FLAG_KEEP_POLICY:
-        policy = was
-    elif policy == SCHED_DEADLINE:
-        return False
-    elif policy not in _FAIR | _REALTIME:
-        _refuse_unknown()
-    elif flags & SCHED_FLAG_RESET_ON_FORK:
-        policy |= os.SCHED_RESET_ON_FORK
-    if not is_policy(policy, priority) or flags & ~SCHED_FLAG_ALL:
-        _refuse_unknown()
-    is_owner = owns(attempt.caller, target, _read_capabilities(pid))
-    nices = (was_nice, max(-20, min(19, nice)))
-    return may_set_attributes(was, nices, policy, is_owner=is_owner)
-
-
-def _allows_io_priority(attempt: Attempt, target: Caller) -> bool:
-    if not is_io_priority(attempt.value):
-        _refuse_unknown()
-    capabilities = _read_capabilities(attempt.pid)
-    return may_prioritise(attempt.caller, target, attempt.value, capabilities)
-
-
-_RULES: Mapping[str, Callable[[Attempt, Caller], bool]] = {
-    "sched_setparam": _allows_policy,
-    "sched_setscheduler": _allows_policy,
-    "sched_setaffinity": _allows_affinity,
-    "prlimit64": _allows_limit,
-    "sched_setattr": _allows_attributes,
-    "ioprio_set": _allows_io_priority,
-    "setpriority": _allows_nice,
-}

@@ -43,7 +43,6 @@ class StartBody(Request[StartFailure | None], kind="body-start"):
     tty: Word
     nice: Annotated[int, range(-20, 20)]
     limits: Sequence[Annotated[int, range(-1, 2**64)]]
-    no_new_privileges: bool
     blocked: Signals
     ignored: Signals
     death_signal: Annotated[int, range(65)]

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import errno
 import functools
 import os
@@ -16,9 +15,9 @@ from ssi.node.base.pids import origin_of
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
-from ssi.node.process.attributes import LAYOUTS, Attempt, make_call
+from ssi.node.process.attributes import LAYOUTS, Attempt, make_calls
 from ssi.node.process.foreign import Foreign
-from ssi.node.process.inquiries import NOBODY, Reply, reply_to
+from ssi.node.process.inquiries import NOBODY, Reply
 from ssi.node.process.jobcontrol import group_of, list_people
 from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall, Judge
 from ssi.node.process.location import Locator
@@ -81,8 +80,7 @@ class Priorities:
         return CallVerdict(error=reply.error) if reply.error else CallVerdict(reply.result)
 
     async def _answer(self, request: AttemptOnAll, _: Call) -> Reply:
-        attempts = (dataclasses.replace(request.attempt, pid=one) for one in self._list(request))
-        replies = (reply_to(functools.partial(make_call, one)) for one in attempts)
+        replies = await make_calls(request.attempt, list(self._list(request)))
         return merge_replies(request.attempt.name, replies)
 
     def _list(self, request: AttemptOnAll) -> Iterator[int]:

@@ -13,7 +13,9 @@ from typing import Annotated
 
 from ssi.common.wire import Record
 from ssi.node.base.caller import Caller, Pid, PidOrZero, read_caller
+from ssi.node.base.capabilities import Capability
 from ssi.node.base.libc import syscall
+from ssi.node.base.processes import read_status
 from ssi.node.base.smallfiles import closing_fd
 
 INFO_SIZE = 128
@@ -52,9 +54,12 @@ def make_info(
 
 
 def may_send(number: int, caller: Caller, target: Caller, *, same_session: bool) -> bool:
-    """Return whether the kernel would let `caller` send signal `number` to `target`."""
+    """Return whether the kernel would let `caller` send signal `number` to `target`.
+
+    The kernel cannot be asked: its rule takes the sender's real user ID and session.
+    """
     real, effective, _ = caller.uids
-    if effective == 0 or (number == signal.SIGCONT and same_session):
+    if caller.has(Capability.KILL) or (number == signal.SIGCONT and same_session):
         return True
     return bool({real, effective} & {target.uids[0], target.uids[2]})
 
@@ -64,7 +69,7 @@ def send(sending: Sending, *, session: int = 0) -> None:
 
     `session` is the caller's session. The ID of any thread stands for the thread's process.
     """
-    process = read_caller(sending.pid).pid
+    process = int(read_status(sending.pid)["Tgid"][0])
     if process != sending.pid:
         if sending.thread:
             raise ProcessLookupError(errno.ESRCH, "no such process")

@@ -56,7 +56,7 @@ class Tracers:
         # No failure of this hint may change the result of the call.
         with contextlib.suppress(OSError, SsiError):
             caller = read_caller(call.thread)
-            program = Program([f"{BIN}/echo", text], {}, uid=caller.uids[0], gid=caller.gids[0])
+            program = Program([f"{BIN}/echo", text], {}).with_credentials(caller)
             with closing_fd(os.pidfd_open(caller.pid)) as process:
                 fd = get_descriptor(process, STDERR)
             try:

@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from ssi.node.base import features
+from ssi.node.base.caller import Caller
+from ssi.node.base.impersonation import impersonate, is_like_ssid
 from ssi.node.base.libc import LIBC
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import by_own_thread
@@ -38,12 +40,16 @@ def _show_one_run(*, own: bool) -> None:
         raise OSError(number, os.strerror(number), "/run/node")
 
 
-async def in_userland(work: Callable[[], T], *, own_run: bool | None = None) -> T:
+async def in_userland(
+    work: Callable[[], T], *, own_run: bool | None = None, caller: Caller | None = None
+) -> T:
     """Run `work` in a thread that has the userland's root, mounts and absolute links.
 
     The thread ends with the work. `work` must not read /proc, nor import a module.
     `own_run` chooses one /run; programs see the names of both (run-per-node.patch).
+    With `caller`, the thread has that caller's credentials.
     """
+    other = caller if caller and not is_like_ssid(caller) else None
     covers = own_run is not None and bool(features.RUN)
 
     def enter() -> T:
@@ -52,6 +58,8 @@ async def in_userland(work: Callable[[], T], *, own_run: bool | None = None) -> 
                 raise OSError(ctypes.get_errno(), "entering the userland")
         if covers:
             _show_one_run(own=bool(own_run))
+        if other:
+            impersonate(other)
         return work()
 
     return await by_own_thread(enter)

@@ -24,6 +24,8 @@ from ssi.common.errors import SsiError
 from ssi.common.frames import Packed
 from ssi.common.tools import BIN
 from ssi.common.wire import Value
+from ssi.node.base.caller import Caller
+from ssi.node.base.capabilities import Capabilities
 from ssi.node.base.peer import read_peer
 from ssi.node.base.processes import is_ending, reap, start_process
 from ssi.node.base.smallfiles import closing_fd
@@ -49,6 +51,7 @@ LISTENER = "listener"
 _HEAD = struct.Struct("=I64s")
 _ADOPT = struct.Struct("=I64si")
 _START = struct.Struct("=I64siQQIIIIIiIiIIIIII")
+_CAPABILITIES = struct.Struct("=6Q")
 _REPLY = struct.Struct("=I64sii")
 
 
@@ -76,6 +79,7 @@ class _Flag(enum.IntFlag):
     IN_PLACE = 8
     NAMED = 16
     SUBSTITUTE = 32
+    CAPABILITIES = 64
 
 
 UNLIMITED = 2**64 - 1
@@ -122,6 +126,20 @@ class Program(Value):
     """A stand-in with any PID, for the process `group` (pid-substitute.patch)."""
     cgroup: str = ""
     """The directory of the process's cgroup."""
+    capabilities: Capabilities | None = None
+    """The capabilities before the exec; None for those that a login of this user gets."""
+
+    def with_credentials(self, caller: Caller) -> Program:
+        """Return the program as `caller` would execute it."""
+        return dataclasses.replace(
+            self,
+            uid=caller.uids[0],
+            gid=caller.gids[0],
+            effective=(caller.uids[1], caller.gids[1]),
+            groups=caller.groups,
+            no_new_privileges=caller.no_new_privileges,
+            capabilities=caller.changed_capabilities,
+        )
 
 
 @dataclasses.dataclass(slots=True)
@@ -132,6 +150,17 @@ class _Job:
     change: int | None = None
     """The status of the job's last stop or continuation."""
     usage: Usage = ()
+
+
+def _pack_capabilities(sets: Capabilities) -> bytes:
+    return _CAPABILITIES.pack(
+        sets.effective,
+        sets.permitted,
+        sets.inheritable,
+        sets.ambient,
+        sets.bounding,
+        sets.securebits,
+    )
 
 
 def _pack_start(
@@ -151,6 +180,8 @@ def _pack_start(
         flags |= _Flag.NAMED
     if program.substitute:
         flags |= _Flag.SUBSTITUTE
+    if program.capabilities:
+        flags |= _Flag.CAPABILITIES
     packet = _START.pack(
         _Request.START,
         key.encode(),
@@ -174,6 +205,7 @@ def _pack_start(
     )
     values = [value & UNLIMITED for limit in program.limits for value in limit]
     details: list[bytes | bytearray] = [
+        _pack_capabilities(program.capabilities) if program.capabilities else b"",
         array.array("Q", values).tobytes(),
         array.array("I", [*program.groups, *numbers]).tobytes(),
         *(os.fsencode(word) + b"\0" for word in program.argv),

@@ -12,6 +12,7 @@ import asyncio
 import collections
 import contextlib
 import dataclasses
+import functools
 import logging
 import posixpath
 import signal
@@ -23,8 +24,9 @@ from ssi.common.changes import Changes
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.frames import Given, Reply
 from ssi.node.base.accepting import attend
+from ssi.node.base.caller import Caller
 from ssi.node.base.complaints import Complaints
-from ssi.node.base.peer import Peer, read_peer
+from ssi.node.base.peer import Peer, read_peer, read_peer_caller
 from ssi.node.base.processes import is_ending
 from ssi.node.cluster.ics.lines import Lines
 
@@ -123,6 +125,8 @@ class LocalRequest:
     uid: int
     gid: int
     groups: tuple[int, ...]
+    read_caller: Callable[[], Caller] = dataclasses.field(repr=False, compare=False)
+    """Returns the caller's full credentials; raises Denied, ProcessLookupError."""
     inbox: Inbox = dataclasses.field(default_factory=Inbox, repr=False, compare=False)
     is_abridged: bool = False
     """Only the caller's memory has the further arguments, and the environment."""
@@ -321,6 +325,7 @@ class LocalServer:
                 peer.uid,
                 peer.gid,
                 peer.groups,
+                functools.partial(read_peer_caller, connection, peer),
                 caller.inbox,
                 call.is_abridged,
             )

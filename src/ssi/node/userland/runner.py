@@ -5,15 +5,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 from signal import NSIG
 from typing import Annotated
 
 from ssi.common import frames
-from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.errors import ProtocolError
 from ssi.common.wire import CHUNK, Record
+from ssi.node.base.caller import Caller
 from ssi.node.cluster.ics.ics import Call, Request
 from ssi.node.userland import local
 from ssi.node.userland.command import HostCommand, StartedProcess, start_in_userland
@@ -27,18 +27,17 @@ STDIN_WINDOW = frames.MAX_FRAME
 _long_start = asyncio.Lock()
 """Held during the start of a long command: each takes megabytes in the ssids of both nodes."""
 
-Id = Annotated[int, range(2**32 - 1)]
 Status = Annotated[int, range(256)]
 
 
 class RunCommand(Request[Status], kind="run"):
     """Runs a command to its end; `request` is the first piece of an encoded frames.Call."""
 
-    uid: Id
-    gid: Id
-    groups: Sequence[Id]
+    caller: Caller
     request: bytes
-    no_new_privileges: bool = False
+    limits: Sequence[Annotated[int, range(-1, 2**64)]]
+    """The soft and the hard limit of each resource."""
+    nice: Annotated[int, range(-20, 20)]
 
 
 class Piece(Record):
@@ -95,14 +94,11 @@ def _read_rest(request: local.LocalRequest) -> frames.Packed:
 
     def read(name: str) -> bytes:
         with Path(f"/proc/{request.pid}/{name}").open("rb") as file:
-            data = file.read(frames.MAX_COMMAND)
-            # The caller may have ended, and its PID may be another user's.
-            if os.fstat(file.fileno()).st_uid != request.uid:
-                raise SsiError("a process that has changed its IDs cannot pass so long a command")
-        return data
+            return file.read(frames.MAX_COMMAND)
 
     words = read("cmdline").split(b"\0", len(request.argv))[-1]
     variables = read("environ")
+    request.read_caller()  # the caller may have ended, and its PID may be another user's
     return frames.Packed(words.count(0), variables.count(0), bytearray().join([words, variables]))
 
 
@@ -134,13 +130,11 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
         request.argv,
         request.environment,
         request.cwd,
-        run.uid,
-        run.gid,
-        run.groups,
-        request.umask,
-        no_new_privileges=run.no_new_privileges,
+        umask=request.umask,
+        nice=run.nice,
+        limits=list(zip(run.limits[::2], run.limits[1::2], strict=False)),
         packed=request.packed,
-    )
+    ).with_credentials(run.caller)
     launch = start_in_userland(launcher, program)
     started = asyncio.Event()
 

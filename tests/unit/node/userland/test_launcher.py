@@ -410,6 +410,38 @@ def test_descriptors_have_their_numbers_and_no_others_are_open(path: Path, lengt
     play(path, scene)
 
 
+@pytest.mark.skipif(not is_root(), reason="only root may choose capabilities")
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--reuid=1000",
+        "--bounding-set=-all",
+        "--bounding-set=-net_raw --inh-caps=+kill",
+        "--reuid=1000 --bounding-set=-all",
+        "--reuid=1000 --inh-caps=+net_bind_service --ambient-caps=+net_bind_service",
+        "--euid=1000",
+        "--no-new-privs --bounding-set=-sys_admin",
+    ],
+)
+def test_a_program_has_the_capabilities_that_an_exec_gives(path: Path, options: str) -> None:
+    words = ["grep", "-E", "^(Uid|Cap|NoNew)", "/proc/self/status"]
+    expected = subprocess.check_output(["setpriv", *options.split(), *words])
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(["setpriv", *options.split(), "cat"], bufsize=0, **pipes) as model:
+        model.stdin.write(b"x")
+        assert model.stdout.read(1) == b"x"
+        caller = read_caller(model.pid)
+
+    async def scene(launcher: Launcher) -> None:
+        program = Program(words, ENVIRONMENT).with_credentials(caller)
+        with path.with_name("output").open("w+b") as output:
+            await launcher.start("grep", program, [output.fileno()] * 3)
+            assert await launcher.wait("grep") == 0
+        assert path.with_name("output").read_bytes() == expected
+
+    play(path, scene)
+
+
 @pytest.mark.skipif(not is_root(), reason="only root may choose a PID")
 def test_the_pid_of_a_process_that_has_ended_is_free_soon(path: Path) -> None:
     with subprocess.Popen(["true"]) as ended:

@@ -156,7 +156,7 @@ def _render_detailed_transition(call: Invocation, which: str, given: str) -> str
 @applet("api-setstate")
 async def _set_state(call: Invocation) -> int:
     node, state = _take_args(call.request, "NODE", "STATE")
-    await change_state(call.cluster, call.request.uid, node, state, "clusternode_setinfo")
+    await change_state(call.cluster, call.request, node, state, "clusternode_setinfo")
     return 0
 
 

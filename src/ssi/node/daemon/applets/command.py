@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, NoReturn
 
 from ssi.common.errors import Denied, SsiError, UsageError
+from ssi.node.base.capabilities import Capability
 from ssi.node.base.settings import Settings
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
@@ -181,7 +182,12 @@ def parse_pid(text: str) -> int:
     return int(text)
 
 
-def check_root(uid: int, what: str) -> None:
-    """Raise Denied unless `uid` is root's."""
-    if uid != 0:
+def check_root(request: LocalRequest, what: str, capability: Capability | None) -> None:
+    """Raise Denied unless the caller is root, and has `capability`.
+
+    The commands that stand for systemd's need none, because systemd checks only the user ID.
+    """
+    if request.uid != 0:
         raise Denied(f"only root may {what}")
+    if capability is not None and not request.read_caller().has(capability):
+        raise Denied(f"only root with {capability.label} may {what}, and this process lacks it")

@@ -7,6 +7,7 @@ import dataclasses
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import parse_node
+from ssi.node.base.capabilities import Capability
 from ssi.node.cluster.state.view import Cordon
 from ssi.node.daemon.applets.command import Invocation, check_root
 from ssi.node.services.drain.cordons import set_cordon
@@ -21,7 +22,7 @@ async def run_verb(call: Invocation, verb: str) -> int:
     if call.options.node is None:
         raise UsageError("which node?", hint=f"cluster {verb} NODE")
     node = parse_node(call.options.node)
-    check_root(call.request.uid, f"{verb} a node")
+    check_root(call.request, f"{verb} a node", Capability.SYS_ADMIN)
     if verb == "drain":
         return await _drain(call, node)
     if node not in call.view.nodes and node not in call.view.cordons:

@@ -10,6 +10,7 @@ import time
 
 from ssi.common.errors import SsiError, TimedOut, UsageError
 from ssi.common.nodes import parse_node
+from ssi.node.base.capabilities import Capability
 from ssi.node.cluster.state.init import How, SetShutdown, Shutdown, ShutdownPhase
 from ssi.node.cluster.state.inittab import LEVELS
 from ssi.node.cluster.state.services import SetLevel
@@ -79,7 +80,7 @@ def _add_shutdown_arguments(parser: AppletParser) -> None:
 @command("shutdown", "Take the whole cluster down; for root.", _add_shutdown_arguments)
 async def _shutdown(call: Invocation) -> int:
     """Plan the shutdown of the whole cluster, or cancel it."""
-    check_root(call.request.uid, "shut the cluster down")
+    check_root(call.request, "shut the cluster down", Capability.SYS_BOOT)
     if call.options.cancel:
         await call.cluster.commit(SetShutdown(None), timeout_s=COMMIT_S)
         return 0
@@ -107,7 +108,7 @@ def _add_now_arguments(parser: AppletParser) -> None:
 @command("halt", AT_ONCE, _add_now_arguments)
 @command("reboot", AT_ONCE, _add_now_arguments)
 async def _go_down(call: Invocation) -> int:
-    check_root(call.request.uid, "shut the cluster down")
+    check_root(call.request, "shut the cluster down", Capability.SYS_BOOT)
     await _plan(call, call.options.how or call.request.name, time.time(), "")
     return 0
 
@@ -122,7 +123,7 @@ async def _plan(call: Invocation, how: str, moment: float, text: str) -> None:
 async def _shut_node_down(call: Invocation) -> int:
     """Return when the node has left."""
     call.require_image()
-    check_root(call.request.uid, "shut a node down")
+    check_root(call.request, "shut a node down", Capability.SYS_BOOT)
     node = parse_node(call.options.node)
     view = call.view
     if view.state_of(node) is not NodeState.UP:
@@ -168,7 +169,7 @@ def _add_telinit_arguments(parser: AppletParser) -> None:
 @command("telinit", "Control the cluster's init; for root.", _add_telinit_arguments)
 async def _telinit(call: Invocation) -> int:
     """Change the runlevel, or read inittab.ssi again."""
-    check_root(call.request.uid, "speak to init")
+    check_root(call.request, "speak to init", None)
     level = call.options.level.upper()
     if level == "Q":
         inittab = await read_inittab()
@@ -178,6 +179,7 @@ async def _telinit(call: Invocation) -> int:
         await propose_enabled(call.cluster, call.supervisor, strict=True)
         return 1 if inittab.faults else 0
     if level in LEVEL_MEANS:
+        check_root(call.request, "shut the cluster down", Capability.SYS_BOOT)
         await _plan(call, LEVEL_MEANS[level], time.time(), "")
     elif level in set(LEVELS):
         await call.cluster.commit(SetLevel(level), timeout_s=COMMIT_S)

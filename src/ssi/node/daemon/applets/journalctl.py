@@ -35,11 +35,10 @@ async def may_read_logs(call: Invocation) -> bool:
     if call.request.uid == 0:
         return True
     try:
-        return (
-            await in_userland(lambda: find_account("0", "adm", Path("/")))
-        ).gid in call.request.groups
+        adm = await in_userland(lambda: find_account("0", "adm", Path("/")))
     except SsiError:
         return False
+    return adm.gid in {call.request.gid, *call.request.groups}
 
 
 async def read_journal(

@@ -7,7 +7,7 @@ import dataclasses
 
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
-from ssi.node.base.caller import read_caller
+from ssi.node.base.capabilities import Capability
 from ssi.node.daemon.applets.command import AppletParser, Invocation, check_root, command, parse_pid
 from ssi.node.services.leveller.setting import (
     ALL,
@@ -56,7 +56,7 @@ async def _level(call: Invocation) -> int:
         wanted[name] = switch
     changes = {name: value for name, value in wanted.items() if value}
     if changes:
-        check_root(call.request.uid, "switch the load leveller")
+        check_root(call.request, "switch the load leveller", Capability.SYS_ADMIN)
     for name, value in changes.items():
         await change_setting(call.cluster, name, value)
     if options.json or not changes:
@@ -83,7 +83,7 @@ async def _explain(call: Invocation) -> int:
     match words := call.options.words:
         case ["why", word]:
             pid = parse_pid(word)
-            node, moved, why = await call.leveller.explain(pid, read_caller(call.request.pid))
+            node, moved, why = await call.leveller.explain(pid, call.request.read_caller())
         case _:
             raise UsageError(f"{' '.join(words)!r:.80} is not understood", hint="loadlevel -h")
     shown = {"pid": pid, "node": node, "moved": moved, "why": why}

@@ -11,6 +11,7 @@ import resource
 
 from ssi.common.errors import Denied, SsiError
 from ssi.node.base.caller import read_limits
+from ssi.node.base.capabilities import Capability
 from ssi.node.base.processes import read_status
 from ssi.node.cluster.state.program import KeptProgram
 from ssi.node.cluster.state.slots import Slot
@@ -83,7 +84,7 @@ async def _longjob_slot(call: Invocation) -> int:
     if options.owner != call.request.uid:
         if options.verb == "add":
             raise Denied("only its owner may resume a job")
-        check_root(call.request.uid, "see or stop another user's job")
+        check_root(call.request, "see or stop another user's job", Capability.KILL)
     await registry.wait_read()
     name = hashlib.sha256(os.fsencode(f"{options.owner} {options.directory}")).hexdigest()[:24]
     found = next((one for one in registry.list_instances() if one.slot.program == name), None)

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import parse_node
-from ssi.node.base.caller import read_caller
 from ssi.node.daemon.applets.command import AppletParser, Invocation, applet, command, parse_pid
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.members import SetKind
@@ -65,7 +64,7 @@ def _add_arguments(parser: AppletParser) -> None:
 async def _migrate(call: Invocation) -> int:
     """Move one process after the other; report each process that stays, and continue."""
     options, space = call.options, call.space
-    caller = read_caller(call.request.pid)
+    caller = call.request.read_caller()
     words = [options.node, *options.pid] if options.instead else options.pid
     numbers = list(map(parse_pid, words))
     if not numbers:

@@ -3,17 +3,20 @@
 
 from __future__ import annotations
 
+from ssi.node.base.capabilities import Capability
 from ssi.node.cluster.rpc import FOREVER_S
-from ssi.node.daemon.applets.command import Invocation, applet, check_root
+from ssi.node.daemon.applets.command import Invocation, applet
 from ssi.node.services.mounts.commands import Typed
 from ssi.node.services.mounts.space import sync_space
+from ssi.node.services.mounts.words import PLAIN
 
 
 @applet("mount")
 @applet("umount")
 async def _mount(call: Invocation) -> int:
     request = call.request
-    check_root(request.uid, "change the mounts of all nodes")
+    if request.uid or not request.read_caller().has(Capability.SYS_ADMIN):
+        return PLAIN  # the real program runs, and the kernel decides
     typed = Typed([request.name, *request.argv[1:]], request.cwd or "/", request.pid)
     outcome = await call.ics.ask(call.cluster.node, typed, timeout_s=FOREVER_S)
     await call.output.error("".join(f"{request.name}: {line}\n" for line in outcome.lines))

@@ -6,13 +6,15 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import os
 import re
+import resource
 from collections.abc import Iterable, Sequence
 
 from ssi.common.changes import Credit
 from ssi.common.errors import NodeLost, SsiError, UsageError
 from ssi.common.nodes import parse_nodes
-from ssi.node.base.processes import read_status
+from ssi.node.base.caller import read_limits
 from ssi.node.cluster.ics.ics import Ics, Stream
 from ssi.node.daemon.applets.command import AppletParser, Invocation, command
 from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, NodeOutcome, Reader
@@ -127,8 +129,8 @@ def _add_arguments(parser: AppletParser) -> None:
 
 @command(
     "onall",
-    "Run CMD on all nodes that are up, as you are: user, groups, directory, umask, "
-    "environment. "
+    "Run CMD on all nodes that are up, as you are: user, groups, capabilities, limits, "
+    "directory, umask, environment. "
     "Identical output is shown once, when all nodes have finished; errors at once. The exit "
     "status is the largest; 255 for a node where CMD did not run or that was lost. Standard "
     "input goes to every node: to prevent that, give </dev/null. CMD's words are given to the "
@@ -142,14 +144,16 @@ async def _onall(call: Invocation) -> int:
         raise SsiError("the current directory is gone", hint="go to another, as with `cd`")
     for loss in find_for_start(request.pid, call.space.locator.stand_ins.visitors, is_asked=True):
         raise Confined(f"the command would run unconfined: {loss}")
-    no_new_privileges = read_status(request.pid).get("NoNewPrivs") == ["1"]
+    # RLIMIT_RTTIME holds the mark of a service (base/marks.py), which stays on this node.
+    limits = read_limits(request.pid)[: 2 * resource.RLIMIT_RTTIME]
+    caller, nice = request.read_caller(), os.getpriority(os.PRIO_PROCESS, request.pid)
     nodes = sorted(parse_nodes(options.nodes) if options.nodes else call.view.members)
     text_reader = Live if options.live else Folded
     reader = Json(call.output) if options.json else text_reader(call.output)
     runs = [_Run(node, reader) for node in nodes]
     starting = contextlib.AsyncExitStack()
     first, rest = await starting.enter_async_context(encoding(request, argv))
-    start = RunCommand(request.uid, request.gid, request.groups, first, no_new_privileges)
+    start = RunCommand(caller, first, limits, nice)
     async with starting, asyncio.TaskGroup() as group:
         relaying = [
             group.create_task(relay(request, runs)) for relay in (_relay_signals, _relay_input)

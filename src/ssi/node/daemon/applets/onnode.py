@@ -14,9 +14,8 @@ import signal
 from collections.abc import Iterator, Mapping, Sequence
 
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, UsageError
-from ssi.node.base.caller import parse_caller
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import NICE, START, read_status
+from ssi.node.base.processes import NICE, START
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.state.view import View
@@ -186,18 +185,16 @@ class Onnode:
         parent, group, session, tty = map(int, fields[1:5])
         if (above := self._stand_ins.find(parent)) and above.now.is_substitute:
             parent = above.now.stands_for
-        status = self._kernel.read_status(pid)
         first, rest = pieces
         start = StartBody(
             ghost.now.id,
-            parse_caller(status),
+            request.read_caller(),
             parent,
             group,
             session,
             tty,
             int(fields[NICE]),
             self._kernel.read_limits(pid),
-            status.get("NoNewPrivs") == ["1"],
             hello.blocked,
             hello.ignored & ~(1 << (signal.SIGKILL - 1)),
             hello.death_signal,
@@ -208,7 +205,7 @@ class Onnode:
             first,
             self._kernel.read_cgroup(pid),
         )
-        if not may_run and (loss := next(self._find_losses(start, status), None)):
+        if not may_run and (loss := next(self._find_losses(start), None)):
             raise NotStarted(f"the command cannot run on node{ghost.now.node}: {loss}")
         while ghost.now.starts:
             try:
@@ -225,7 +222,7 @@ class Onnode:
             raise NotStarted(f"node{ghost.now.node} was lost")
         return None
 
-    def _find_losses(self, start: StartBody, status: Mapping[str, list[str]]) -> Iterator[str]:
+    def _find_losses(self, start: StartBody) -> Iterator[str]:
         """Yield the reasons why a command must not start on another node."""
         yield from self._kernel.find_for_start(
             start.caller.pid, self._stand_ins.visitors, is_asked=not start.named
@@ -233,7 +230,7 @@ class Onnode:
         if len(start.descriptors) > MOST:
             yield f"the process has {len(start.descriptors)} descriptors, and {MOST} can go along"
         if start.named:
-            yield from _find_differences(start, status)
+            yield from _find_differences(start, self._kernel.read_status(start.caller.pid))
 
 
 def _find_differences(start: StartBody, status: Mapping[str, list[str]]) -> Iterator[str]:
@@ -247,9 +244,6 @@ def _find_differences(start: StartBody, status: Mapping[str, list[str]]) -> Iter
         yield "the process is traced"
     if os.sched_getscheduler(pid) != os.SCHED_OTHER:
         yield "the process has a scheduling policy"
-    own = read_status(os.getpid())
-    if any(status.get(name) != own[name] for name in ("CapBnd", "CapAmb")):
-        yield "the process has changed its capabilities"
     for one in start.descriptors:
         if not one.is_alike:
             yield f"descriptor {one.fd} would change its kind"

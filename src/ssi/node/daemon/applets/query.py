@@ -12,7 +12,9 @@ from ssi.common.addresses import node_address
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.half import STORAGE_NODES
 from ssi.common.nodes import fold_nodes, parse_node
+from ssi.common.textfile import make_printable
 from ssi.node.base import features
+from ssi.node.base.capabilities import Capability
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.view import LEGAL, NodeState, View
 from ssi.node.daemon.applets import drain
@@ -28,6 +30,7 @@ from ssi.node.services.address.conf import FILE
 from ssi.node.services.feed.metrics import render_metrics
 from ssi.node.userland import distribution
 from ssi.node.userland.inside import in_userland
+from ssi.node.userland.local import LocalRequest
 
 STATES = ", ".join(NodeState)
 
@@ -35,8 +38,8 @@ _emit = functools.partial(Invocation.emit, indent=2)
 
 
 def render_table(heads: Sequence[str], rows: Iterable[Iterable[object]]) -> str:
-    """Return a table in columns as wide as needed."""
-    lines = [list(heads), *([str(cell) for cell in row] for row in rows)]
+    """Return a table in columns as wide as needed, without control characters."""
+    lines = [list(heads), *([make_printable(str(cell)) for cell in row] for row in rows)]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     return "".join(
         "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
@@ -66,12 +69,14 @@ def _details(view: View, node: int) -> Iterator[tuple[str, object]]:
         yield "Last transition time", moment
 
 
-async def change_state(cluster: Cluster, uid: int, node: str, state: str, cause: str) -> None:
-    """Set the node called `node` to `state`, at the request of user `uid`, for `cause`."""
+async def change_state(
+    cluster: Cluster, request: LocalRequest, node: str, state: str, cause: str
+) -> None:
+    """Set the node called `node` to `state`, for `cause`."""
     number = parse_node(node)
     if state not in list(NodeState):
         raise UsageError(f"{state!r} is not a state", hint=f"states are {STATES}")
-    check_root(uid, "change the state of a node")
+    check_root(request, "change the state of a node", Capability.SYS_ADMIN)
     was, now = cluster.state.view.state_of(number), NodeState(state)
     if (was, now) not in LEGAL:
         possible = sorted(to for of, to in LEGAL if of == was)
@@ -223,7 +228,7 @@ def _add_set_arguments(parser: AppletParser) -> None:
 @command("clusternode_setstate", "Change the state of NODE; for root.", _add_set_arguments)
 async def _set_state(call: Invocation) -> int:
     node, state = call.options.node, call.options.state
-    await change_state(call.cluster, call.request.uid, node, state, "clusternode_setstate")
+    await change_state(call.cluster, call.request, node, state, "clusternode_setstate")
     return 0
 
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from ssi.common.errors import Denied, ProtocolError, SsiError, UsageError
+from ssi.common.errors import ProtocolError, SsiError, UsageError
+from ssi.node.base.capabilities import Capability
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.registers import (
     MAX_REGISTERS,
@@ -21,7 +22,7 @@ from ssi.node.cluster.state.registers import (
     check_name,
     parse_number,
 )
-from ssi.node.daemon.applets.command import COMMIT_S, AppletParser, Invocation, command
+from ssi.node.daemon.applets.command import COMMIT_S, AppletParser, Invocation, check_root, command
 
 
 def _add_arguments(parser: AppletParser) -> None:
@@ -38,6 +39,8 @@ def _add_arguments(parser: AppletParser) -> None:
 async def _clreg(call: Invocation) -> int:
     args: list[str] = call.options.args
     values = call.cluster.state.registers.values
+    if args and args[0] in {"set", "add", "delete"}:
+        check_root(call.request, "change registers", Capability.SYS_ADMIN)
     match args:
         case [] | ["list"]:
             text = "".join(f"{name}={values[name]}\n" for name in sorted(values))
@@ -46,8 +49,6 @@ async def _clreg(call: Invocation) -> int:
             if _check(name) not in values:
                 raise SsiError(f"there is no register {name!r}")
             await call.output.write(values[name] + "\n")
-        case ["set" | "add" | "delete", *_] if call.request.uid != 0:
-            raise Denied("only root may change registers")
         case ["set", name, value]:
             await _set(call, _check(name), value)
         case ["add", name, amount]:

@@ -25,7 +25,7 @@ def _add_arguments(parser: AppletParser) -> None:
 )
 async def _servicenodes(call: Invocation) -> int:
     if not call.options.name:
-        check_root(call.request.uid, "speak to init")
+        check_root(call.request, "speak to init", None)
         await propose_enabled(call.cluster, call.supervisor, strict=False)
         return 0
     name = complete_name(call.options.name)

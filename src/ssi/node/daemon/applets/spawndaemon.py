@@ -8,6 +8,7 @@ import json
 from collections.abc import Callable
 
 from ssi.common.errors import SsiError, UsageError
+from ssi.node.base.capabilities import Capability
 from ssi.node.cluster.state.keepalive import Limit
 from ssi.node.cluster.state.services import Clear
 from ssi.node.cluster.state.slots import MAX_SLOTS, Instance, Mode
@@ -47,7 +48,7 @@ async def _keepalive(call: Invocation) -> int:
     if options.action == "status":
         await _list(call, "keepalive", as_json=options.json)
         return 0
-    check_root(call.request.uid, "change which programs are kept running")
+    check_root(call.request, "change which programs are kept running", Capability.SYS_ADMIN)
     mode = Mode.ON if options.action == "start" else Mode.OFF
     await Registry(call.cluster).set_mode(mode, kill=options.kill)
     return 0
@@ -89,7 +90,7 @@ async def _spawndaemon(call: Invocation) -> int:
             raise UsageError("-v takes human or machine, then processes or keepalive")
         await _list(call, *what, as_json=form == "machine")
         return 0
-    check_root(call.request.uid, "change which programs are kept running")
+    check_root(call.request, "change which programs are kept running", Capability.SYS_ADMIN)
     if actions[0] in {"r", "R"}:
         await _register(call)
     else:

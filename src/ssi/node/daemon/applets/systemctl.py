@@ -6,6 +6,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import fnmatch
+import functools
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
@@ -300,6 +301,7 @@ async def _show(call: Invocation) -> int:
 
 
 async def _cat(call: Invocation) -> int:
+    caller = call.request.read_caller()
     for unit in await _load(call):
         if not unit.paths:
             raise SsiError(
@@ -308,22 +310,23 @@ async def _cat(call: Invocation) -> int:
                 else f"No files found for {unit.name}."
             )
         for path in unit.paths:
-            text = await in_userland(lambda path=path: _read_public(Path(path), call.request.uid))  # type: ignore[misc]
+            text = await in_userland(functools.partial(_read_unit, Path(path)), caller=caller)
             gap = "" if path == unit.paths[0] else "\n"
             await call.output.write(f"{gap}# {path}\n{text}")
     return 0
 
 
-def _read_public(path: Path, uid: int) -> str:
-    if uid and not path.stat().st_mode & 0o004:
-        raise SsiError(f"{path}: Permission denied")
-    return read_text(path)
+def _read_unit(path: Path) -> str:
+    try:
+        return read_text(path)
+    except PermissionError as error:
+        raise SsiError(f"{path}: {error.strerror}") from error
 
 
 async def _write_table(call: Invocation, head: str, rows: list[Sequence[str]], foot: str) -> int:
     is_bare = call.options.no_legend or call.options.quiet
     shown = rows if is_bare else [head.split(), *rows]
-    table = format_table([[*map(make_printable, row)] for row in shown])
+    table = format_table(shown)
     if not is_bare:
         table += f"\n{len(rows)} {foot} listed.\n"
     await call.output.write(table)

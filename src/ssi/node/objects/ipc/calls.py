@@ -14,14 +14,14 @@ from functools import partial
 from pathlib import Path
 
 from ssi.common.errors import NodeLost
-from ssi.node.base.caller import Caller, read_caller, read_memory
+from ssi.node.base.caller import ROOT, Caller, read_caller, read_memory
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.ipc import requests
 from ssi.node.objects.ipc.homes import IpcHomes, key_name
 from ssi.node.objects.ipc.indexes import Indexes
 from ssi.node.objects.ipc.objects import ControlSegment, GetObject, IpcObjects
-from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_SET, IPC_STAT, ROOT, IpcKind
+from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_SET, IPC_STAT, IpcKind
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.porter.porter import Porter
 from ssi.node.process.listener import CONTINUE, CallVerdict, HeldCall, Judge, Listener

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Annotated
 
-from ssi.node.base.caller import Caller
+from ssi.node.base.caller import ROOT, Caller
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -20,7 +20,7 @@ from ssi.node.cluster.state.objects import Home, Table
 from ssi.node.objects.ipc import requests
 from ssi.node.objects.ipc.device import Identifier, Int32
 from ssi.node.objects.ipc.homes import IpcHomes, key_name, object_name
-from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_EXCL, IPC_SET, IPC_STAT, ROOT, IpcKind
+from ssi.node.objects.ipc.requests import IPC_CREAT, IPC_EXCL, IPC_SET, IPC_STAT, IpcKind
 from ssi.node.objects.ipc.segments import Segments
 from ssi.node.objects.ipc.undoers import Undoers
 from ssi.node.porter.frames import Frame, ObjectKind

@@ -5,16 +5,13 @@ from __future__ import annotations
 
 import enum
 
-from ssi.node.base.caller import Caller
+from ssi.node.base.caller import ROOT, Caller
 from ssi.node.porter.frames import Flag, Frame, ObjectKind, ObjectOperation, Type
 
 IPC_CREAT = 0o1000
 IPC_EXCL = 0o2000
 IPC_SET = 1
 IPC_STAT = 2
-
-ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
-"""The IDs for ssid's own calls."""
 
 _WORD = 2**32 - 1
 

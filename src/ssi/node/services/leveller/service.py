@@ -16,7 +16,7 @@ from ssi.common.errors import SsiError
 from ssi.common.nodes import FEW
 from ssi.common.watch import IN_OPEN, Watch
 from ssi.common.wire import Value
-from ssi.node.base.caller import Caller, Pid
+from ssi.node.base.caller import ROOT, Caller, Pid
 from ssi.node.base.listening import DIRECTORY
 from ssi.node.base.pids import origin_of
 from ssi.node.base.rest import REST
@@ -71,9 +71,6 @@ TRIES = 4
 REMEMBERED = 1000
 PREPARE_S = 5.0
 """After its start a node has other things to do."""
-
-
-ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
 
 
 class LevelledProcess(Value):

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from ssi.common.errors import UsageError
+from ssi.node.base.capabilities import Capability
 from ssi.node.services.units.syntax import parse_flag, split_words
 from ssi.node.services.units.unit import Unit
 
@@ -18,14 +19,6 @@ Mount = tuple[str, str, str]
 
 Rule = tuple[str, int, list[tuple[int, int, int]]]
 """A system call that fails with an errno, if each of these arguments has a value under a mask."""
-
-CAPABILITIES = (  # noqa: SIM905 - in the order of their numbers
-    "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE "
-    "NET_BIND_SERVICE NET_BROADCAST NET_ADMIN NET_RAW IPC_LOCK IPC_OWNER SYS_MODULE SYS_RAWIO "
-    "SYS_CHROOT SYS_PTRACE SYS_PACCT SYS_ADMIN SYS_BOOT SYS_NICE SYS_RESOURCE SYS_TIME "
-    "SYS_TTY_CONFIG MKNOD LEASE AUDIT_WRITE AUDIT_CONTROL SETFCAP MAC_OVERRIDE MAC_ADMIN SYSLOG "
-    "WAKE_ALARM BLOCK_SUSPEND AUDIT_READ PERFMON BPF CHECKPOINT_RESTORE"
-).split()
 
 _NAMESPACES = {
     "mnt": 0x20000,
@@ -303,7 +296,7 @@ def describe_sandbox(unit: Unit, uid: int, own: Sequence[str], private: str) -> 
 
     `own` are the unit's directories, and `private` is the name of its directory in /tmp.
     """
-    known = {f"CAP_{name}": number for number, name in enumerate(CAPABILITIES)}
+    known = {one.label: one.value for one in Capability}
     kept = _choose(unit, "CapabilityBoundingSet", known)
     dropped = set() if kept is None else set(known.values()) - kept
     for key, (names, _, _) in _SWITCHES.items():

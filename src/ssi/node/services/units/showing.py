@@ -57,7 +57,8 @@ def format_bytes(count: int) -> str:
 
 
 def format_table(rows: Sequence[Sequence[str]]) -> str:
-    """Return rows in columns."""
+    """Return rows in columns, without control characters."""
+    rows = [[*map(make_printable, row)] for row in rows]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return "".join(" ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in rows)
 

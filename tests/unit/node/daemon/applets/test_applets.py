@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +14,8 @@ import pytest
 
 from ssi.common import frames
 from ssi.common.errors import Denied
+from ssi.node.base.caller import ROOT
+from ssi.node.base.capabilities import NO_CAPABILITIES
 from ssi.node.daemon.applets.api import render_record
 from ssi.node.daemon.applets.query import change_state, render_table
 from support.local import Serving, SmallCluster, read_frame, serving
@@ -153,13 +156,21 @@ def test_wrong_words(running: Serving, words: str, capfd: pytest.CaptureFixture[
     assert capfd.readouterr() == ("", "")
 
 
-def test_only_root_changes_a_state() -> None:
+def test_a_table_has_no_terminal_escapes() -> None:
+    table = render_table(("PROGRAM", "PID"), [("job \x1b[2J\n\x9b", 7)])
+    assert table == "PROGRAM     PID\njob ?[2J??  7\n"
+
+
+def test_only_root_with_its_capability_changes_a_state() -> None:
     cluster = SmallCluster(1)
     asked = cast("Any", cluster)
-    with pytest.raises(Denied):
-        change_state(asked, 1000, "1", "SHUTDOWN", "asked").send(None)
+    bare = dataclasses.replace(ROOT, capabilities=NO_CAPABILITIES)
+    for request in Mock(uid=1000), Mock(uid=0, read_caller=lambda: bare):
+        with pytest.raises(Denied):
+            change_state(asked, request, "1", "SHUTDOWN", "asked").send(None)
+    request = Mock(uid=0, read_caller=lambda: ROOT)
     with pytest.raises(StopIteration):
-        change_state(asked, 0, "1", "SHUTDOWN", "asked").send(None)
+        change_state(asked, request, "1", "SHUTDOWN", "asked").send(None)
     assert cluster.state.view.transitions[-1].now == "SHUTDOWN"
 
 

@@ -12,11 +12,12 @@ from typing import Any
 import pytest
 
 from ssi.common.errors import SsiError
+from ssi.node.base.caller import ROOT
 from ssi.node.daemon.applets.command import HANDLERS, PARSERS
 
 
 def test_an_empty_name_is_no_file(tmp_path: Path) -> None:
-    request = SimpleNamespace(uid=0, pid=os.getpid(), cwd=str(tmp_path))
+    request = SimpleNamespace(uid=0, read_caller=lambda: ROOT, pid=os.getpid(), cwd=str(tmp_path))
     options = PARSERS["spawndaemon"]().parse_args(["-r", ""])
     call: Any = SimpleNamespace(request=request, options=options, cluster=None)
 

@@ -15,6 +15,7 @@ import pytest
 from ssi.common.errors import ProtocolError
 from ssi.host.paths import NATIVE
 from ssi.node.base.caller import MAX_PACKED, Caller
+from ssi.node.base.capabilities import Capabilities
 from ssi.node.objects.devfs import streams
 from ssi.node.objects.devfs.inodes import (
     HOME,
@@ -101,10 +102,12 @@ def test_visible_entries(tmp_path: Path) -> None:
 
 
 def test_a_packed_caller_has_limited_groups() -> None:
-    caller = Caller(5, (1, 2, 3), (4, 5, 6), tuple(range(MAX_PACKED + 5)))
+    groups = tuple(range(MAX_PACKED + 5))
+    caller = Caller(5, (1, 2, 3), (4, 5, 6), groups, Capabilities(effective=9), fs_ids=(7, 8))
     data = caller.pack()
-    assert data[:20] == b"".join(one.to_bytes(4, "little") for one in (5, 2, 5, MAX_PACKED, 0))
-    assert len(data) == 16 + 4 * MAX_PACKED
+    words = 5, 2, 5, MAX_PACKED, 7, 8, 9, 0, 0
+    assert data[:36] == b"".join(one.to_bytes(4, "little") for one in words)
+    assert len(data) == 32 + 4 * MAX_PACKED
 
 
 def test_ioctls() -> None:
