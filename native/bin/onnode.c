@@ -541,8 +541,8 @@ static void watch_parent(void)
 }
 
 /*
- * A process that has become its own ghost still has descriptors, alarms and signals that have moved
- * with the body. `words` list the descriptors to keep, and the pending signals to discard.
+ * A process that has become its own ghost still has alarms and signals that have moved with the body.
+ * `words` list the descriptors that CRIU's plugin has left open, and the pending signals to discard.
  */
 static void leave_rest(const char *words)
 {
@@ -550,7 +550,7 @@ static void leave_rest(const char *words)
 	const struct timespec now = { 0 };
 	int number;
 
-	close_unlisted(&words, UINT_MAX);
+	words = strchrnul(words, ';');
 	for (int which = ITIMER_REAL; which <= ITIMER_PROF; which++)
 		(void)syscall(__NR_setitimer, which, &none, NULL);
 	if (*words == ';')

@@ -75,6 +75,30 @@ static long make_ghost(struct become *be, char *const *words, const char *variab
 	return exec_ghost(be, words, variable);
 }
 
+/* Closes the descriptors that have moved with the body. The ghost of a stopped process does not run,
+ * and so would keep their locks, ports and terminals. */
+static void close_moved(pid_t pid, const char *variable)
+{
+	struct traced ghost = { 0 };
+	uint64_t first = 0;
+	int status;
+
+	/* First the exec must return. */
+	if (!resume(pid, &status, pid) || begin_calls(&ghost, pid, 0))
+		return;
+	for (const char *next = strchr(variable, '='); next && next[1] && next[1] != ';';) {
+		char *end;
+		const unsigned long fd = strtoul(next + 1, &end, 10);
+
+		if (fd > first)
+			(void)call(&ghost, SYS_close_range, first, fd - 1, 0, 0, 0);
+		first = fd + 1;
+		next = *end == ',' ? end : NULL;
+	}
+	(void)call(&ghost, SYS_close_range, first, UINT32_MAX, 0, 0, 0);
+	end_calls(&ghost);
+}
+
 int become(pid_t pid, char *const *words, const char *variable)
 {
 	struct become be = { .memory = open_proc(pid, "mem", O_RDWR) };
@@ -88,6 +112,8 @@ int become(pid_t pid, char *const *words, const char *variable)
 		result = make_ghost(&be, words, variable);
 	if (result)
 		end_calls(&be.traced);
+	else
+		close_moved(pid, variable);
 	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, 0);
 	close(be.memory);
 	return (int)result;
