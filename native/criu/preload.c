@@ -16,6 +16,7 @@
  *   mount over the /dev of visitors leads to this node's /dev or to another node's: a process that
  *   has another node's file open there does not come to CRIU.
  * - A file of the root without a name is not copied, but opened again (unlinked.h).
+ * - Files of /proc and /sys are opened again without privileges (kernelfiles.h).
  * - CRIU's cached findings about this kernel are in a writable place.
  * - CRIU sends all queued data before waiting for its page server's answer.
  * - CRIU does not see the pages that other processes send (pagesource.h).
@@ -63,6 +64,7 @@
 #include <unistd.h>
 
 #include "client.h"
+#include "kernelfiles.h"
 #include "pages.h"
 #include "places.h"
 #include "priorities.h"
@@ -142,9 +144,12 @@ static int hide_devices(int list)
 	char *line = NULL;
 	size_t size = 0;
 
-	while (file && copy >= 0 && getline(&line, &size, file) > 0)
+	while (file && copy >= 0 && getline(&line, &size, file) > 0) {
 		if (!strstr(line, " /dev ") || !strstr(line, " - fuse devfs "))
 			(void)dprintf(copy, "%s", line);
+		if (!getenv(MOVE_PLACE))
+			list_proc_mount(copy, line);
+	}
 	free(line);
 	(void)lseek(copy, 0, SEEK_SET);
 	return copy;
@@ -161,6 +166,8 @@ int our_openat(int fd, const char *path, int flags, mode_t mode)
 		return open_by_handle(path, flags);
 	if (is_by_inode(path))
 		return open_by_inode(path, flags);
+	if (is_kernel_file(path))
+		return open_kernel_file(path, flags);
 	opened = next(fd, choose_path(path, room), flags, mode);
 	return opened < 0 || strcmp(slash ? slash + 1 : path, MOUNTS) ? opened : hide_devices(opened);
 }
@@ -952,6 +959,8 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 	if (request == PTRACE_DETACH)
 		return_priority(pid);
 	result = next(request, pid, address, data);
+	if (!result && request == PTRACE_GETSIGINFO)
+		hide_terminal_stop(data);
 	/* CRIU saves these registers, and gives them back to a thread that stays. */
 	if (!result && request == PTRACE_GETREGSET && (uintptr_t)address == NT_PRSTATUS && !getenv(MOVE_PLACE) &&
 	    ((struct iovec *)data)->iov_len == sizeof(struct user_regs_struct)) {

@@ -54,6 +54,12 @@ static bool is_stopped(pid_t thread)
 	       info.si_signo != SIGTRAP;
 }
 
+void hide_terminal_stop(siginfo_t *info)
+{
+	if (info->si_code >> 8 == PTRACE_EVENT_STOP && (info->si_signo == SIGTTIN || info->si_signo == SIGTTOU))
+		info->si_signo = SIGSTOP;
+}
+
 void note_interrupted(pid_t thread)
 {
 	interrupted.thread = thread;

@@ -7,6 +7,7 @@
 #ifndef SSI_STOPS_H
 #define SSI_STOPS_H
 
+#include <signal.h>
 #include <stdbool.h>
 #include <sys/types.h>
 
@@ -19,6 +20,8 @@ void begin_skip(pid_t thread);
 void end_skip(pid_t thread);
 /* Returns whether the thread's process counts as stopped in this dump. */
 bool was_stopped(pid_t thread);
+/* Presents a stop by SIGTTIN or SIGTTOU, which CRIU refuses, as a stop by SIGSTOP. */
+void hide_terminal_stop(siginfo_t *info);
 #pragma GCC visibility pop
 
 #endif

@@ -178,22 +178,22 @@ def test_a_member_that_moves_to_another_members_node_gets_each_signal_once(trio)
 
 
 STOPS_MEANWHILE = """
-import signal, subprocess, time
+import os, signal, subprocess, time
 with subprocess.Popen(["sleep", "1000"], process_group=0) as child:
     move = subprocess.Popen(["migrate", "2", str(child.pid)], stderr=subprocess.STDOUT)
     time.sleep(2)
     child.send_signal(signal.SIGTTIN)
-    move.wait()
+    print(move.wait(), os.WSTOPSIG(os.waitpid(child.pid, os.WUNTRACED)[1]) == signal.SIGTTIN)
     child.kill()
 """
 
 
-def test_a_stop_for_the_terminal_after_the_inspection_is_named(trio):
+def test_a_process_that_stops_for_its_terminal_after_the_inspection_moves(trio):
     stopped = stop_daemon(trio, 2, 9)
     wait_until(lambda: not answers(trio, 2), "the daemon of node 2 is away")
     said = trio.python(1, STOPS_MEANWHILE)
     stopped.wait()
-    assert "waits for its turn at the terminal" in said
+    assert said == "0 True\n"
 
 
 HOLDS_EXEC = """

@@ -19,6 +19,7 @@ from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
 from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.criu.watched import STILL_S, CriuKilled, Fate
+from ssi.node.migration.memory.demand import Demand
 from ssi.node.migration.move.descriptors import Sorted
 from ssi.node.migration.tree.commons import Objects
 from ssi.node.objects.connections.moving import NONE
@@ -224,9 +225,10 @@ class Criu:
     learn_kernel = returns_later(None)
     prepare_images = returns(ClockReadings(0, 0, 0))
     choose_mode = returns(TransferMode.BY_CRIU)
-    count_pages = count_own = spent = find_highest = returns(0)
+    count_own = spent = find_highest = returns(0)
     has_lost_first = has_events = returns(False)
     read_nices = returns({})
+    find_half_read = returns(())
     find_shared = list_locks = list_instructions = list_watches = list_pending = returns(())
     check_instructions = check_capacity = check_threads = check_room = returns(None)
     set_clocks = take_place = add_child_signal = returns(None)
@@ -238,13 +240,16 @@ class Criu:
         self.departures = ssid.directory / "departures"
         self.arrivals = ssid.directory / "arrivals"
 
+    async def measure(self, _):
+        return Demand()
+
     def check_right(self, pid, _):
         self.ssid.kernel.read_caller(pid)
 
     def look_at(self, pid, *, is_tree):
         below = self.ssid.kernel.list_tree(pid)[1:] if is_tree else []
         living = [one for one in below if self._node.processes[one].status is None]
-        return SimpleNamespace(first=pid, pids=[pid, *living])
+        return SimpleNamespace(first=pid, pids=[pid, *living], opened={})
 
     def find_lost(self, pid):
         self.ssid.kernel.read_status(pid)

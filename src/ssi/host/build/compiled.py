@@ -122,7 +122,7 @@ PRODUCTS = (
         f"{CRIU}.preload.so",
         _list_c(
             "criu/preload criu/libnet criu/places criu/priorities criu/unlinked criu/waits "
-            "criu/cuts criu/stops criu/tree " + _TRACER
+            "criu/cuts criu/stops criu/tree criu/kernelfiles " + _TRACER
         ),
         SHARED,
     ),

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import signal
 from collections.abc import AsyncIterator, Collection
 
 from ssi.node.base.libc import syscall
@@ -21,7 +20,6 @@ _PTRACE_DETACH = 17
 _PTRACE_SEIZE = 0x4206
 _PTRACE_INTERRUPT = 0x4207
 _WALL = 0x40000000
-_STOPS = {signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU}
 
 TIMEOUT_S = 5.0
 
@@ -70,22 +68,3 @@ def _wait_stop(pid: int) -> int:
 
 def _trace(request: int, pid: int, data: int = 0) -> None:
     syscall(_SYS_PTRACE, request, pid, 0, data)
-
-
-def find_stop(pid: int) -> int:
-    """Return the signal by which a stopped process was stopped, which /proc does not say; or 0.
-
-    The process is traced for a moment, and stays stopped. Not for an event loop's thread: this
-    function waits, and only the tracing thread may wait.
-    """
-    with contextlib.suppress(ProcessLookupError, PermissionError, ChildProcessError):
-        _trace(_PTRACE_SEIZE, pid)
-        found, status = os.waitpid(pid, _WALL | os.WNOHANG)
-        if not found:
-            # The process has just continued, and only a stopped process can be detached.
-            _trace(_PTRACE_INTERRUPT, pid)
-            _, status = os.waitpid(pid, _WALL)
-        if os.WIFSTOPPED(status):
-            _trace(_PTRACE_DETACH, pid)
-            return os.WSTOPSIG(status) if os.WSTOPSIG(status) in _STOPS else 0
-    return 0

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from ssi.node.migration.checkpoint import nameless
+from ssi.node.migration.files import kernelfiles
 from ssi.node.migration.files.locks import list_locks
 from ssi.node.process.device import PATH, duplicated
 from ssi.node.process.insiders import Insiders
@@ -41,6 +42,8 @@ def _find_own(pid: int, inside: Insiders, fifos: Collection[str]) -> Iterator[st
 
 
 def _describe(pid: int, fd: int, target: str, inside: Insiders) -> str:
+    if kernelfiles.parse(target):
+        return ""
     status = Path(f"/proc/{pid}/fd/{fd}").stat()
     if target == PATH:
         return "" if is_terminal(pid, fd) else "of another node's file or pipe, as of `onnode`"

@@ -104,7 +104,7 @@ class _Restart(Progress):
                 Verdict.CONTINUE, await asyncio.to_thread(self._open, terminals[number])
             )
         if question == Question.HOME and asker == self.pid and parent_of(asker) == self.caller.pid:
-            program = criu.restore(self.directory.name, self.pid, is_tree=self.saved.is_tree)
+            program = criu.restore(self.directory, self.pid, is_tree=self.saved.is_tree)
             return make_criu(program, self.directory)
         if question in {Question.CRIU, Question.FORKED}:
             self.tasks.append(Watched(asker))

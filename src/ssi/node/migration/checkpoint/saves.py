@@ -34,10 +34,10 @@ from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import PluginAnswer, Verdict
 from ssi.node.migration.criu.cpu import read_cpu
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.files import unlinked
+from ssi.node.migration.files import kernelfiles, unlinked
 from ssi.node.migration.files.belongings import Belongings
 from ssi.node.migration.memory import capacity, transfer
-from ssi.node.migration.memory.pagers import count_pages
+from ssi.node.migration.memory.demand import count_copied
 from ssi.node.migration.move.dumps import STAYS, Dump, Dumps
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.obstacles.obstacles import (
@@ -229,7 +229,7 @@ class Saves:
         await self._dumps.make_all_ready(inside.pids)
         if found := await self._find(inside.look_again(), caller):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
-        await call.send(Size(sum(map(count_pages, inside.pids))))
+        await call.send(Size(await asyncio.to_thread(count_copied, inside.pids)))
         place = await call.receive(landing.Address)
         if place is None:
             raise ProtocolError("a save without a port for the images")
@@ -272,6 +272,7 @@ class Saves:
         deleted = nameless.save(pids, directory) if dump.is_tree else ()
         clocks = rewrite.free_processes(pids, directory)
         unlinked.find_names(pids, directory)
+        kernelfiles.mark_in_images(pids, directory)
         rewrite.make_external(directory, own)
         entries = rewrite.free_terminals(directory, led)
         argv = read_bytes(f"/proc/{dump.pid}/cmdline").split(b"\0")[:-1]
@@ -287,7 +288,7 @@ class Saves:
             int(time.time()),
             platform.release(),
             read_cpu(),
-            sum(map(count_pages, pids)),
+            count_copied(pids),
             clocks,
             entries,
             belongings,

@@ -39,6 +39,8 @@ PLACE = "SSI_PLACE"
 LINE = "SSI_LINE"
 PAGES = "SSI_PAGES"
 TREE = "SSI_TREE"
+PARENT = "parent"
+"""Beside the images: the directory in which CRIU looks for the pages that an image omits."""
 FOLLOWING = "following"
 """Beside the images: pages of which CRIU knows nothing, addresses and numbers of pages in pairs
 (native/criu/preload.c)."""
@@ -81,6 +83,9 @@ BY_INODE = ".ssi-inode:"
 """In the images, with a number before a path: the inode that the path must lead to
 (native/criu/unlinked.c)."""
 _BY_INODE = re.compile(rf"{re.escape(BY_INODE)}\d+")
+KERNEL_FILE = ".ssi-kernel:"
+"""In the images, with an offset before a path of /proc or /sys (native/criu/kernelfiles.c)."""
+_NOT_REOPENED = re.compile(rf"{re.escape(KERNEL_FILE)}\d+(.*) on restore: (.*)")
 _NOT_THERE = re.compile(rf"{_BY_INODE.pattern}(.*) on restore: (?:No such file|Stale file handle)")
 _NOT_BOUND = re.compile(r"Can't bind id .* addr (.*): (?:No such file|Stale file handle)")
 _PORT_TAKEN = re.compile(r"Can't bind inet socket \(id (\d+)\): Address already in use")
@@ -193,25 +198,30 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode, *, is_tree: b
     return started
 
 
-def restore(move: str, pid: int, *, lazy: bool = False, is_tree: bool = False) -> Program:
+def restore(directory: Path, pid: int, *, lazy: bool = False, is_tree: bool = False) -> Program:
     """Return the program that becomes process `pid`, given the images' directory.
 
     With `lazy` a pager fetches the memory later; otherwise the memory is in the images.
     """
+    # CRIU must not free the pages that it has read if a child's image refers to them.
+    frees = [] if (directory / PARENT).exists() else ["--auto-dedup"]
     argv = [
         PROGRAM,
         "restore",
         "--images-dir",
         f"{OWN_FILES}/{IMAGES}",
         "--restore-detached",
-        "--lazy-pages" if lazy else "--auto-dedup",
+        *(["--lazy-pages"] if lazy else frees),
         "--file-locks",
         "--tcp-established",
         *COMMON,
     ]
     # CRIU ends by giving each thread the nice value of its image.
     return Program(
-        argv, {**environment(move, is_tree=is_tree), PLACE: str(pid)}, pid=pid, nice=URGENT
+        argv,
+        {**environment(directory.name, is_tree=is_tree), PLACE: str(pid)},
+        pid=pid,
+        nice=URGENT,
     )
 
 
@@ -226,14 +236,6 @@ def opened(directory: Path) -> Iterator[tuple[list[int], list[int]]]:
         close_all([images, null])
 
 
-def explain_dump(directory: Path) -> CannotMove:
-    """Return the error of a dump that CRIU has given up."""
-    errors = read_errors(directory)
-    if "unsupported stop signal" in errors:
-        return Changed("the process has just stopped for its terminal", number=errno.EBUSY)
-    return CannotMove(errors)
-
-
 def read_errors(directory: Path) -> str:
     """Return the errors of CRIU's log in one line."""
     try:
@@ -241,10 +243,13 @@ def read_errors(directory: Path) -> str:
     except OSError:
         return "CRIU did not start"
     errors = re.findall(r"Error \([^)]*\): (.*)", text)
-    if lost := _NOT_THERE.search(text):
-        return f"its file {lost[1]} was renamed or removed during the move"
-    if lost := _NOT_BOUND.search(text):
-        return f"its Unix socket {lost[1]} is another file by now, or removed"
+    for pattern, words in (
+        (_NOT_THERE, "its file {} was renamed or removed during the move"),
+        (_NOT_REOPENED, "its file {} cannot be opened on the target: {}"),
+        (_NOT_BOUND, "its Unix socket {} is another file by now, or removed"),
+    ):
+        if lost := pattern.search(text):
+            return words.format(*lost.groups())
     if taken := _PORT_TAKEN.search(text):
         return f"its port {find_port(directory, int(taken[1]))} is in use there"
     if re.search(r"Can't restore .* queue data", text):

@@ -20,6 +20,7 @@ from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, Natural, Record
 from ssi.node.base.surviving import surviving
 from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.files import kernelfiles
 from ssi.node.migration.files.links import DELETED, find_link
 from ssi.node.process.descriptors import SHARED_MEMORY, flags_of, list_open
 from ssi.node.userland.root import SYSROOT
@@ -45,6 +46,8 @@ def _read_file(pid: int, name: str, flags: int = os.O_RDONLY) -> NamedFile | Non
     link = f"/proc/{pid}/{name}"
     status = Path(link).stat()
     path = os.readlink(link).removeprefix(str(SYSROOT))
+    if kernelfiles.parse(path):
+        return NamedFile(path, "device of the kernel", "", 0, 0)
     if stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode):
         return NamedFile(path, f"device {status.st_rdev}", "", 0, 0)
     is_named = stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)

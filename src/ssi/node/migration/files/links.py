@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.files import kernelfiles
 from ssi.node.process.insiders import Insiders
 
 DELETED = " (deleted)"
@@ -42,7 +43,7 @@ def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
     for link in links:
         try:
             path = os.readlink(link)
-            if path.endswith(DELETED) and path not in seen:
+            if path.endswith(DELETED) and path not in seen and not kernelfiles.parse(path):
                 seen.add(path)
                 status = link.stat()
                 if stat.S_ISREG(status.st_mode) and status.st_nlink:

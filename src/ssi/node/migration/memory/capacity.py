@@ -47,14 +47,23 @@ def make(name: str) -> Path:
     return directory
 
 
-def check(pages: int, promised: int = 0, *, lazy: bool = False) -> None:
-    """Raise CannotMove if there is no room here for a process with so many pages.
+def estimate(pages: int, *, lazy: bool = False, keeps_images: bool = False) -> int:
+    """Return the bytes that the restore of so many pages takes.
 
-    `promised` is the number of pages still to come for other processes. With `lazy` a pager
-    fetches the pages later, so they are not in the images.
+    With `lazy` a pager fetches the pages later, so they are not in the images. With `keeps_images`
+    CRIU frees no page of the images, because several processes may need it.
     """
     size = pages * mmap.PAGESIZE
-    wanted = size + (0 if lazy else min(size, AT_ONCE)) + SPARE
+    images = size if keeps_images else min(size, AT_ONCE)
+    return size + (0 if lazy else images) + SPARE
+
+
+def check(pages: int, promised: int = 0, *, lazy: bool = False, keeps_images: bool = False) -> None:
+    """Raise CannotMove if there is no room here for a process with so many pages.
+
+    `promised` is the number of pages still to come for other processes.
+    """
+    wanted = estimate(pages, lazy=lazy, keeps_images=keeps_images)
     _require(wanted, promised, "the process takes {} MiB there to come")
 
 

@@ -6,14 +6,17 @@ CRIU's own server would be another process to start in the time in which nothing
 
 from __future__ import annotations
 
+import bisect
 import collections
 import contextlib
 import enum
+import itertools
 import mmap
 import os
 import socket
 import struct
 import time
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import BinaryIO
 
@@ -21,6 +24,7 @@ from ssi.common.errors import ProtocolError
 from ssi.common.wire import Value
 from ssi.node.base.libc import syscall
 from ssi.node.base.smallfiles import is_readable
+from ssi.node.migration.criu.criu import PARENT
 from ssi.node.migration.criu.images import COMMON_MAGIC, Fields
 
 _HEAD = struct.Struct("=IIQQ")
@@ -35,6 +39,8 @@ _FALLOC_FL_PUNCH_HOLE = 2
 _COMMAND_BITS, _TYPE_BITS = 16, 8
 _PRESENT = 4
 """The flag of pages that follow their head."""
+_IN_PARENT = 1
+"""The flag of pages that are in the images of the directory PARENT."""
 
 _OF_PROCESS = 1
 _HIGHEST = 2**64
@@ -63,6 +69,21 @@ def _receive_into(connection: socket.socket, view: memoryview) -> None:
         raise ProtocolError("the pages have no end")
 
 
+def _write(view: memoryview, fd: int) -> None:
+    written = 0
+    while written < len(view):
+        written += os.write(fd, view[written:])
+
+
+def _compare(data: bytes, former: bytes) -> Iterator[tuple[int, int, bool]]:
+    """Yield offset and size of each run of equal or of different pages, and which it is."""
+    offsets = range(0, len(data), _PAGE)
+    runs = itertools.groupby(offsets, lambda at: data[at : at + _PAGE] == former[at : at + _PAGE])
+    for is_same, run in runs:
+        first, *more = run
+        yield first, (1 + len(more)) * _PAGE, is_same
+
+
 class _PagemapEntry(Value):
     """Consecutive pages and their flags."""
 
@@ -75,13 +96,22 @@ class _PagemapEntry(Value):
         return self.count * _PAGE if self.flags & _PRESENT else 0
 
 
+class _Extent(Value):
+    """Consecutive pages in an image."""
+
+    address: int
+    size: int
+    fd: int
+    offset: int
+
+
 class _Memory:
     """One address space: the addresses and contents of its pages."""
 
     def __init__(self, directory: Path, number: int, buffer: bytearray) -> None:
         self._number = number
         self._path = directory / f"pages-{number}.img"
-        self._pages = self._path.open("xb", buffering=0)
+        self._pages = self._path.open("x+b", buffering=0)
         self._map: BinaryIO | None = None
         self._buffer = buffer
         self._made = 0
@@ -91,11 +121,33 @@ class _Memory:
         """The contents of these pages: ssid's heap would not give the memory back."""
         self._placed = 0
         """The bytes of the spool that have gone into the image."""
+        self._extents: list[_Extent] = []
+        """Where the pages are that `add` has received, in order of their addresses."""
+        self._parent: _Memory | None = None
 
     def begin(self, path: Path) -> None:
         self._map = path.open("xb")
         head = _WORD.pack(COMMON_MAGIC) + _WORD.pack(_PAGEMAP_MAGIC)
         self._map.write(head + Fields.of({1: self._number}).dump_entry())
+
+    def inherit(self, parent: _Memory) -> None:
+        """Omit the pages that `parent` has at the same address.
+
+        CRIU looks for such pages under this image's name in PARENT, then in PARENT/PARENT.
+        """
+        assert self._map
+        self._parent = parent
+        parent.link(self._path.parent / PARENT, Path(self._map.name).name)
+
+    def link(self, directory: Path, name: str) -> None:
+        """Give these images to a descendant whose pagemap has `name`."""
+        assert self._map
+        directory.mkdir(exist_ok=True)
+        os.link(self._map.name, directory / name)
+        with contextlib.suppress(FileExistsError):
+            os.link(self._path, directory / self._path.name)
+        if self._parent:
+            self._parent.link(directory / PARENT, name)
 
     def make_room(self, connection: socket.socket, size: int) -> None:
         """Allocate up to `size` bytes, until data arrives on the connection."""
@@ -108,9 +160,7 @@ class _Memory:
             with memoryview(self._buffer)[:size] as view:
                 _receive_into(connection, view)
                 size -= len(view)
-                written = 0
-                while written < len(view):
-                    written += os.write(fd, view[written:])
+                _write(view, fd)
 
     def _map_entry(self, entry: _PagemapEntry) -> None:
         assert self._map
@@ -124,8 +174,42 @@ class _Memory:
     def add(self, connection: socket.socket, entry: _PagemapEntry) -> None:
         """Receive pages whose addresses follow all pages written so far."""
         self.place_early(entry.address)
+        if self._parent and entry.size:
+            self._add_new(connection, entry, self._parent)
+            return
         self._map_entry(entry)
-        self._receive(connection, entry.size, self._pages.fileno())
+        if entry.size:
+            fd = self._pages.fileno()
+            self._extents.append(_Extent(entry.address, entry.size, fd, self._pages.tell()))
+            self._receive(connection, entry.size, fd)
+
+    def _add_new(self, connection: socket.socket, entry: _PagemapEntry, parent: _Memory) -> None:
+        """Receive pages, and store only those that differ from the parent's."""
+        address, end = entry.address, entry.address + entry.size
+        while address < end:
+            theirs = parent.find(address, min(end - address, len(self._buffer) // _PAGE * _PAGE))
+            with memoryview(self._buffer)[: theirs.size] as view:
+                _receive_into(connection, view)
+                data = bytes(view)
+            former = os.pread(theirs.fd, theirs.size, theirs.offset) if theirs.fd >= 0 else b""
+            for start, size, is_same in _compare(data, former):
+                flags = _IN_PARENT if is_same else entry.flags
+                self._map_entry(_PagemapEntry(address + start, size // _PAGE, flags))
+                if is_same:
+                    place = theirs.fd, theirs.offset + start
+                else:
+                    place = self._pages.fileno(), self._pages.tell()
+                    _write(memoryview(data)[start : start + size], self._pages.fileno())
+                self._extents.append(_Extent(address + start, size, *place))
+            address += theirs.size
+
+    def find(self, address: int, most: int) -> _Extent:
+        """Return where up to `most` bytes from an address on are; `fd` is -1 for a gap."""
+        index = bisect.bisect_right(self._extents, address, key=lambda one: one.address)
+        if index and (skip := address - (one := self._extents[index - 1]).address) < one.size:
+            return _Extent(address, min(most, one.size - skip), one.fd, one.offset + skip)
+        gap = self._extents[index].address - address if index < len(self._extents) else most
+        return _Extent(address, min(most, gap), -1, 0)
 
     def place_early(self, below: int) -> None:
         """Have the pages that came early be there, up to an address."""
@@ -170,8 +254,14 @@ class _Receiver:
     """The receiver of the pages from one connection."""
 
     def __init__(
-        self, connection: socket.socket, directory: Path, opened: contextlib.ExitStack
+        self,
+        connection: socket.socket,
+        directory: Path,
+        opened: contextlib.ExitStack,
+        parents: Mapping[int, int],
     ) -> None:
+        self._parents = parents
+        self._processes: dict[int, _Memory] = {}
         self._connection = connection
         self._directory = directory
         self._opened = opened
@@ -238,7 +328,9 @@ class _Receiver:
         # There are no older images in which some of its pages might be.
         self._connection.sendall(b"\0")
         if kind == _OF_PROCESS:
-            self._process = self._memory
+            if parent := self._processes.get(self._parents.get(identity, 0)):
+                self._memory.inherit(parent)
+            self._process = self._processes[identity] = self._memory
             self._memory.make_room(self._connection, expected * _PAGE)
 
     def _add(self, memory: _Memory, entry: _PagemapEntry) -> None:
@@ -249,15 +341,21 @@ class _Receiver:
 
 
 def receive(
-    connection: socket.socket, directory: Path, expected: int = 0, *, apart: bool = False
+    connection: socket.socket,
+    directory: Path,
+    expected: int = 0,
+    *,
+    apart: bool = False,
+    parents: Mapping[int, int] | None = None,
 ) -> Received:
     """Write the pages that a dump sends into images; raises OSError, ProtocolError.
 
     The receiver allocates memory for the `expected` pages while the dump still reads. With `apart`
-    the pages of large mappings follow the dump's pages.
+    the pages of large mappings follow the dump's pages. The image of each PID in `parents` omits
+    the pages that it shares with that parent.
     """
     with contextlib.ExitStack() as opened:
-        receiver = _Receiver(connection, directory, opened)
+        receiver = _Receiver(connection, directory, opened, parents or {})
         receiver.take_all(expected, is_early=apart)
         # Confirm that all pages have arrived without an error.
         connection.sendall(_WORD.pack(0))

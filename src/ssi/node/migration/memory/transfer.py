@@ -8,7 +8,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TypeVar
 
@@ -80,10 +80,15 @@ def _read(read: Callable[[int], bytes], size: int) -> bytes:
 
 
 def receive_all(
-    connection: socket.socket, directory: Path, expected: int = 0, *, apart: bool = False
+    connection: socket.socket,
+    directory: Path,
+    expected: int = 0,
+    *,
+    apart: bool = False,
+    parents: Mapping[int, int] | None = None,
 ) -> Received:
     """Write the arriving pages and other images into a directory; raises OSError, ProtocolError."""
-    received = pages.receive(connection, directory, expected, apart=apart)
+    received = pages.receive(connection, directory, expected, apart=apart, parents=parents)
     receive_images(connection, directory)
     return received
 

@@ -195,7 +195,7 @@ class Arrival(Progress):
 
     @property
     def program(self) -> Program:
-        return criu.restore(self.move, self.pid, lazy=self.lazy, is_tree=self.is_tree)
+        return criu.restore(self.directory, self.pid, lazy=self.lazy, is_tree=self.is_tree)
 
     @property
     def criu_pid(self) -> int:

@@ -133,7 +133,10 @@ class Arrivals:
         await self._criu.learn_kernel()
         self._criu.check_instructions(request.instructions, call.node, self._rpc.node)
         lazy = request.mode == TransferMode.LATER
-        self._criu.check_capacity(request.pages, self._pagers.count_missing(), lazy=lazy)
+        pages, missing = request.demand.pages, self._pagers.count_missing()
+        self._criu.check_capacity(
+            pages, missing, lazy=lazy, keeps_images=bool(request.demand.parents)
+        )
         directory = self._criu.make_directory(move)
         self._locator.expect(move, [request.pid, *request.descendants], dict(request.ghost_pids))
         with (

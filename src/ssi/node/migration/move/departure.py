@@ -6,7 +6,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -108,6 +108,8 @@ class Departure(Progress):
     is_tree: bool = False
     inside: Insiders | None = None
     """The look at the frozen members."""
+    opened: Mapping[int, Collection[tuple[int, str]]] = dataclasses.field(default_factory=dict)
+    """The members' descriptors before the freeze."""
     course: Course = dataclasses.field(default_factory=Course)
 
     @property

@@ -306,7 +306,7 @@ class Departures:
             departure.move,
             pid,
             departure.dump.mode,
-            sum(map(self._criu.count_pages, pids)),
+            await self._criu.measure(pids),
             0 if departure.is_tree else self._criu.count_own(pid),
             tuple(self._criu.list_instructions()),
             departure.is_tree,

@@ -26,6 +26,7 @@ from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import LONGEST_ANSWER, make_ghost
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.rewrite import FileType
+from ssi.node.migration.files import kernelfiles
 from ssi.node.migration.files.locks import list_locks
 from ssi.node.migration.move.spec import RemoteFile
 from ssi.node.objects.relay.relays import Relays
@@ -270,6 +271,7 @@ def find_changes(pid: int) -> list[str]:
             _find_halves(inodes, set(inodes.values())),
             "a socket that could pass no more descriptors",
         )
+        found |= {fd: f"this node's {name}" for fd, name in opened if kernelfiles.parse(name)}
     return [f"descriptor {fd} is {what}" for fd, what in sorted(found.items())]
 
 

@@ -14,14 +14,15 @@ from pathlib import Path
 
 from ssi.node.base import processes
 from ssi.node.base.surviving import surviving
+from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics import landing
 from ssi.node.migration.criu import cpu, criu, rewrite, watched
 from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.criu.images import CriuImage, Fields
 from ssi.node.migration.criu.watched import Watched
-from ssi.node.migration.files import locks, unlinked
-from ssi.node.migration.memory import capacity, pagers, transfer
+from ssi.node.migration.files import kernelfiles, locks, unlinked
+from ssi.node.migration.memory import capacity, demand, pagers, transfer
 from ssi.node.migration.move import descriptors, room
 from ssi.node.migration.move.messages import Arrive
 from ssi.node.migration.obstacles import obstacles, threads, unsupported
@@ -46,11 +47,17 @@ class Criu:
     has_lost_first = staticmethod(threads.has_lost_first)
     look_at = staticmethod(Insiders)
     find_shared = staticmethod(descriptors.find_shared)
+    find_half_read = staticmethod(kernelfiles.find_half_read)
     list_locks = staticmethod(locks.list_locks)
     choose_mode = staticmethod(pagers.choose_mode)
-    count_pages = staticmethod(pagers.count_pages)
     count_own = staticmethod(pagers.count_own)
     find_fate = staticmethod(watched.find_fate)
+
+    async def measure(self, pids: Sequence[int]) -> demand.Demand:
+        """Return the memory that processes need on another node."""
+        if not pids[1:]:
+            return demand.measure(pids)  # reads only the status, which never waits
+        return await by_own_thread(lambda: demand.measure(pids))
 
     def has_events(self, pid: int, watches: Collection[int]) -> bool:
         """Return whether a held process has inotify events, which CRIU does not take along."""
@@ -111,6 +118,7 @@ class Criu:
             pagers.add_following(directory, pids[0])
         unlinked.find_names(pids, directory)
         unlinked.add_inodes(pids, directory)
+        kernelfiles.mark_in_images(pids, directory)
         return clocks
 
     def list_watches(self, pid: int, directory: Path) -> list[int]:
@@ -145,7 +153,10 @@ class Criu:
             await transfer.alone(connection, transfer.receive_images, directory)
             return
         apart = request.mode == TransferMode.AT_ONCE
-        receive = functools.partial(transfer.receive_all, expected=request.own, apart=apart)
+        parents = dict(request.demand.parents)
+        receive = functools.partial(
+            transfer.receive_all, expected=request.own, apart=apart, parents=parents
+        )
         came = await transfer.alone(connection, receive, directory)
         logger.info(
             "move %s: %d pages in %.4f s, the first after %.4f s",

@@ -40,6 +40,8 @@ class Inspection:
     async def check_running(self, departure: Departure) -> None:
         """Look for obstacles to the move; raises CannotMove, ProcessLookupError."""
         await self._check_lasting(departure.first.pid, is_tree=departure.is_tree)
+        running = self._criu.look_at(departure.first.pid, is_tree=departure.is_tree)
+        departure.opened = running.opened
         self._handover.check_parent(departure)
         for member in departure.members:
             self._handover.check_home(member)
@@ -102,6 +104,8 @@ class Inspection:
             raise Changed("; ".join(found), number=errno.EBUSY)
 
         def find_shared() -> None:
+            for reason in self._criu.find_half_read(inside, departure.opened):
+                raise Changed(reason, number=errno.EAGAIN)
             for member in departure.members:
                 member.shared = self._criu.find_shared(member.pid, inside)
 

@@ -12,6 +12,7 @@ from ssi.node.base.caller import Caller, Pid
 from ssi.node.cluster.ics.ics import Request
 from ssi.node.cluster.ics.landing import Address
 from ssi.node.migration.criu.criu import TransferMode
+from ssi.node.migration.memory.demand import Demand
 from ssi.node.process.inquiries import Inquiry
 from ssi.node.process.lifecycle.transit import Transit
 
@@ -41,7 +42,7 @@ class Arrive(Request[None], kind="arrive"):
     move: Annotated[str, range(1, 33)]
     pid: Pid
     mode: TransferMode
-    pages: Natural
+    demand: Demand
     own: Natural
     """The pages that belong to no file."""
     instructions: tuple[str, ...] = ()

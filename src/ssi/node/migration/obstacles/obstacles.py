@@ -32,7 +32,7 @@ from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.files import links, locks
+from ssi.node.migration.files import kernelfiles, links, locks
 from ssi.node.migration.files.links import DELETED
 from ssi.node.migration.memory import pagers
 from ssi.node.migration.obstacles import (
@@ -52,7 +52,6 @@ from ssi.node.process.confinement import Usual, find_confinements, find_usual
 from ssi.node.process.descriptors import SHARED_MEMORY, is_on_root, list_open
 from ssi.node.process.device import duplicated_socket
 from ssi.node.process.foreign import Foreign
-from ssi.node.process.holding import find_stop
 from ssi.node.process.inquiries import Inquiry, Reply
 from ssi.node.process.insiders import Insiders
 from ssi.node.process.jobcontrol import parent_of
@@ -96,7 +95,6 @@ _LINE = re.compile(r"\S+ \S+ \S+ (\S+) \S+ +(/.*)")
 _PF_KTHREAD = 0x200000
 _ELF_32 = b"\x7fELF\x01"
 _SENT_NONE = re.compile(r"scm_fds:\s*0$", re.MULTILINE)
-_FOR_THE_TERMINAL = {21: "SIGTTIN", 22: "SIGTTOU"}
 
 
 class ListObstacles(Inquiry, kind="obstacles"):
@@ -305,7 +303,7 @@ def _list_finders(
     yield partial(find_confinements, pid, usual)
     yield partial(_find_states, pid, usual)
     if _has_usual_paths(pid, usual):
-        yield partial(_find_directory, pid)
+        yield partial(_find_directory, pid, inside, to_leave=to_leave)
         yield partial(_find_descriptors, pid, inside, to_leave=to_leave)
         yield partial(_find_mappings, pid, inside)
         yield partial(links.find_obstacles, pid, inside)
@@ -334,8 +332,12 @@ def _root_of(pid: int) -> str:
     return os.readlink(f"/proc/{pid}/root")
 
 
-def _find_directory(pid: int) -> Iterator[str]:
+def _find_directory(pid: int, inside: Insiders, *, to_leave: bool) -> Iterator[str]:
     directory = Path(f"/proc/{pid}/cwd")
+    if kernelfiles.parse(name := os.readlink(directory)):
+        if not kernelfiles.can_reopen(pid, "cwd", inside, to_leave=to_leave):
+            yield f"its working directory is this node's own: {name}"
+        return
     status = directory.stat()
     if _moves_along(directory, status):
         return
@@ -382,8 +384,6 @@ def _find_states(pid: int, usual: Usual) -> Iterator[str]:
         raise ProcessLookupError(errno.ESRCH, f"process {pid} has ended")
     if (tracer := int(fields["TracerPid"][0])) not in {0, usual.tracer}:
         yield f"process {tracer} traces this process"
-    elif fields["State"][0] == "T" and (name := _FOR_THE_TERMINAL.get(find_stop(pid))):
-        yield f"the process was stopped by {name} and waits for its turn at the terminal"
     if join_masks(fields, "SigPnd", "ShdPnd") >> (signal.SIGTRAP - 1) & 1:
         yield "the process has a pending SIGTRAP"
     yield from semaphores.find_obstacles(pid)
@@ -415,7 +415,10 @@ def _find_descriptors(pid: int, inside: Insiders, *, to_leave: bool) -> Iterator
     ends: dict[int, UnixSocketInfo] = {}
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
-            if what := _describe(Path(f"/proc/{pid}/fd/{fd}"), target, inside, to_leave=to_leave):
+            if kernelfiles.parse(target):
+                if not kernelfiles.can_reopen(pid, f"fd/{fd}", inside, to_leave=to_leave):
+                    yield f"descriptor {fd} is this node's own: {target}"
+            elif what := _describe(Path(f"/proc/{pid}/fd/{fd}"), target, inside, to_leave=to_leave):
                 yield f"descriptor {fd} is {what}"
             elif to_leave and target.startswith("socket:"):
                 ends[fd] = ask_unix(_number(target))

@@ -12,6 +12,7 @@ from pathlib import Path
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import join_masks, read_stat, read_status
 from ssi.node.base.smallfiles import read_text
+from ssi.node.migration.files import kernelfiles
 from ssi.node.migration.move.descriptors import find_shared
 from ssi.node.migration.obstacles.sockets import name_owner
 from ssi.node.migration.tree import terminals
@@ -52,6 +53,8 @@ def find_of_family(
     for pid in inside.pids:
         shared = find_shared(pid, inside)
         for fd, name in inside.opened[pid]:
+            if fd in shared and kernelfiles.parse(name):
+                yield f"descriptor {fd} of process {pid} is {_describe(name, inside)}"
             if name in along or not _is_stream(pid, fd):
                 continue
             handle = flocks.find_locker(pid, fd)
@@ -69,7 +72,7 @@ def find_of_ghost(pid: int) -> str:
     for fd, name in list_open(pid):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             if not name.startswith("socket:"):
-                if _is_stream(pid, fd):
+                if kernelfiles.parse(name) or _is_stream(pid, fd):
                     what = name if name.startswith("/") else "a pipe"
                     return f"its descriptor {fd} is {what}, which has stayed behind"
             elif not ask_unix(ask_unix(int(name[8:-1])).peer).name.startswith("/run/ssi/"):

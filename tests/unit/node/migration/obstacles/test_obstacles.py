@@ -20,7 +20,6 @@ from ssi.node.migration.obstacles import obstacles, sharing
 from ssi.node.migration.obstacles.obstacles import check_right, list_obstacles
 from ssi.node.process import descriptors
 from ssi.node.process.confinement import NAMESPACES, Usual
-from ssi.node.process.holding import find_stop
 from ssi.node.process.insiders import Insiders
 from ssi.testing import wait_until
 
@@ -103,8 +102,8 @@ def test_what_comes_along_is_no_obstacle() -> None:
         ),
         ("a = os.pidfd_open(os.getpid())", "descriptor 3 is a descriptor of pidfd"),
         ("a = os.open('/dev/ptmx', os.O_RDWR)", "descriptor 3 is the device /dev/ptmx"),
-        ("a = open('/proc/self/stat')", r"descriptor 3 is this node's own: /proc/\d+/stat"),
-        ("os.chdir('/proc/self')", r"its working directory is this node's own: /proc/\d+"),
+        ("a = open('/proc/self/auxv')", r"descriptor 3 is this node's own: /proc/\d+/auxv"),
+        ("os.chdir('/proc/self/fd')", r"its working directory is this node's own: /proc/\d+/fd"),
         (
             "ctypes.CDLL(None).prctl(38, 1, 0, 0, 0)\n"
             "class F(ctypes.Structure):\n"
@@ -280,23 +279,6 @@ def test_a_child_that_has_just_been_forked_does_not_count(monkeypatch):
         assert list(sharing.find_obstacles(process.pid, Insiders(process.pid)))
         monkeypatch.setattr(sharing.time, "sleep", replace_child)
         assert not list(sharing.find_obstacles(process.pid, Insiders(process.pid)))
-
-
-def test_who_stopped_a_process() -> None:
-    with running("") as process:
-        assert find_stop(process.pid) == 0
-        for number in (signal.SIGTTIN, signal.SIGSTOP):
-            os.kill(process.pid, number)
-            os.waitpid(process.pid, os.WUNTRACED)
-            found = list_obstacles(process.pid, usual())
-            assert found == (
-                ["the process was stopped by SIGTTIN and waits for its turn at the terminal"]
-                if number == signal.SIGTTIN
-                else []
-            )
-            # The process is stopped again as soon as it has a CPU.
-            wait_until(lambda: state_of(process.pid) == "T", "it is stopped")
-            os.kill(process.pid, signal.SIGCONT)
 
 
 def test_who_has_ended_has_none() -> None:
