@@ -312,7 +312,7 @@ class Ghosts(Driver[Ghost]):
         def is_useless() -> bool:
             # A failed homecoming replaces the record.
             now = self.get(request.id)
-            return now is None or now.now.over or now.now.held
+            return now is None or now.now.over or not now.now.has_descriptors
 
         ghost = self.get(request.id)
         if not ghost or is_useless() or not ghost.now.is_used_by(call.node):

@@ -4,8 +4,9 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from ssi.common.errors import SsiError
 from ssi.node.base.pids import origin_of
@@ -28,6 +29,8 @@ logger = logging.getLogger(__name__)
 _ALL_SIGNALS = 2**64 - 1
 PREFIX = "ghost."
 """The prefix of a held ghost's key in the launcher."""
+REMNANT = "remnant."
+"""The same for a recreated remnant, whose end is not the end of its body."""
 MOVES_S = 20.0
 """The other bodies get their ghosts after this time, even if a move is not over."""
 
@@ -83,31 +86,44 @@ class HeldGhosts:
         return await self._hold(request, call.node)
 
     async def _hold(self, request: messages.HoldGhost, node: int) -> bool:
-        ghosts, pid, key = self._ghosts, request.pid, PREFIX + request.id
+        await self._start(life.Ghost(request.id, request.pid, node, 0, held=True), request.uid, {})
+        return self._ghosts.get(request.id) is not None
+
+    async def replace(self, former: life.Ghost, uid: int, fds: Mapping[int, int]) -> None:
+        """Recreate an ended ghost or remnant; `fds` maps its descriptors to ssid's."""
+        if (fork := self._ghosts.get(former.id)) and fork.now.lives and fork.now.pid != former.pid:
+            self._ghosts.apply(fork, life.on_kill)
+        new = life.Ghost(former.id, former.pid, former.node, 0, kind=former.kind, held=True)
+        await self._start(dataclasses.replace(new, inherits=True, users=former.users), uid, fds)
+
+    async def _start(self, new: life.Ghost, uid: int, fds: Mapping[int, int]) -> None:
+        """Start a held ghost, unless its ID or its PID has a ghost."""
+        ghosts, pid, node = self._ghosts, new.pid, new.node
+        key = (REMNANT if new.kind is life.GhostKind.REMNANT else PREFIX) + new.id
 
         def is_dismissed() -> bool:
-            former = ghosts.get(request.id)
+            former = ghosts.get(new.id)
             return (
                 former.now.phase is life.GhostPhase.KILLED if former else key in self._launcher.keys
             )
 
         # A family's failed arrival may have killed the former ghost just now.
         await wait_until(lambda: not is_dismissed(), timeout_s=REAPED_S)
-        if not ghosts.get(request.id) and not ghosts.find(pid):
+        if not ghosts.get(new.id) and not ghosts.find(pid):
             ghosts.held_ends.forget(pid)
-            ghost = ghosts.add(life.Ghost(request.id, pid, node, 0, held=True))
+            ghost = ghosts.add(new)
             # A signal for the body must not kill a ghost that is still starting.
             argv = [PROGRAM, str(node), "its-command"]
-            program = Program(argv, {}, pid=pid, uid=request.uid, blocked=_ALL_SIGNALS)
+            program = Program(argv, {}, pid=pid, uid=uid, blocked=_ALL_SIGNALS)
             try:
-                await self._launcher.start(key, program, [])
+                with self._family.locator.kernel.any_pid(self._family.rpc.node, pid):
+                    await self._launcher.start(key, program, list(fds.values()), list(fds))
                 ghosts.apply(ghost, life.on_born, self._family.locator.kernel.start_of(pid))
             except OSError as error:
                 logger.error("no ghost for process %d of node%d: %s", pid, node, error)
                 ghosts.apply(ghost, life.on_forget)
             else:
                 self._tasks.spawn(self._watch(key, pid))
-        return ghosts.get(request.id) is not None
 
     def reports_on(self, pid: int) -> bool:
         """Return whether the end of `pid` is yet to be reported as that of a held ghost."""
@@ -116,7 +132,7 @@ class HeldGhosts:
     def _on_restart(self) -> None:
         """Watch the held ghosts of an earlier ssid."""
         for key in self._launcher.keys:
-            if key.startswith(PREFIX) and (job := self._launcher.job_of(key)):
+            if key.startswith((PREFIX, REMNANT)) and (job := self._launcher.job_of(key)):
                 self._tasks.spawn(self._watch(key, job[0]))
 
     def _on_change(self, key: str, status: int) -> None:
@@ -132,7 +148,7 @@ class HeldGhosts:
         self._watched.add(pid)
         status = await self._launcher.wait(key)
         self._watched.discard(pid)
-        if pid not in self._ghosts.dismissed:
+        if key.startswith(PREFIX) and pid not in self._ghosts.dismissed:
             await self._family.report_held(pid, status)
         self._ghosts.dismissed.discard(pid)
         self._launcher.forget(key)

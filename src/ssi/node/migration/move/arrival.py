@@ -9,7 +9,7 @@ import enum
 import json
 import logging
 import os
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Collection, Sequence
 from pathlib import Path
 
 from ssi.common import wire
@@ -22,6 +22,7 @@ from ssi.node.migration.move.protocol import TargetOutcome, TargetStep
 from ssi.node.migration.move.spec import RemoteFile, Spec
 from ssi.node.migration.move.stages import Progress
 from ssi.node.migration.tree.commons import Copies
+from ssi.node.objects.relay.saved import pass_descriptors
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.kernel import LocalKernel
 from ssi.node.process.lifecycle.body import Body, BodyPhase
@@ -70,6 +71,23 @@ class Stood:
         """Return whether `kept` has a duplicate of the descriptor to which `file` leads."""
         return self.ghost is not None and file.is_of(self.ghost.now) and file.fd in self.kept
 
+    def duplicate(self, files: Collection[RemoteFile], used: set[int], process: Watched) -> None:
+        """Duplicate the ghost's descriptors that are in `files` or in `used`; raises OSError."""
+        assert self.ghost
+        wanted = {one.fd for one in files if one.is_of(self.ghost.now)}
+        for fd in wanted | used:
+            try:
+                self.kept[fd] = process.take(fd)
+            except OSError:
+                if fd in wanted:
+                    raise
+
+    def refuse_descriptors(self, files: Collection[RemoteFile]) -> None:
+        """Let the sockets that are relayed again after a failed restore accept no descriptors."""
+        for file in files:
+            if file.relay and self.has(file):
+                pass_descriptors(self.kept[file.fd], passes=False)
+
     def close(self) -> None:
         for fd in self.kept.values():
             os.close(fd)
@@ -114,6 +132,8 @@ class Arrival(Progress):
     is_tree: bool = False
     copies: Copies | None = None
     stood: Stood | None = None
+    ended: list[tuple[Stood, int]] = dataclasses.field(default_factory=list)
+    """The descendants' ghosts that had descriptors in use, each with its user ID."""
     given_up: bool = False
     """The ghost or stand-in has been given up for the process."""
     restorer: Watched | None = None
@@ -167,6 +187,11 @@ class Arrival(Progress):
     @property
     def continues(self) -> bool:
         return self.step is TargetStep.CONTINUE
+
+    def find_kept(self, file: RemoteFile) -> int | None:
+        """Return ssid's duplicate of a file that a member's ghost has kept on this node."""
+        ghosts = filter(None, [self.stood, *(one for one, _ in self.ended)])
+        return next((one.kept[file.fd] for one in ghosts if one.has(file)), None)
 
     def enter(self, step: TargetStep) -> None:
         self.step = step

@@ -72,7 +72,7 @@ class Arrivals:
         self._pagers = equipment.pagers
         self._commons = equipment.commons
         self._held = table.held
-        self._descendants = Descendants(table)
+        self._descendants = Descendants(table, equipment.criu)
         self._standing = InPlaceRestores(table.locator, equipment)
         self._reception = Reception(table.rpc, table.recovery, self._settle, self._end)
         self._tasks = Tasks()
@@ -312,6 +312,8 @@ class Arrivals:
         if arrival.stood:
             arrival.stood.close()
         if continues:
+            for ended, _ in arrival.ended:
+                ended.close()
             for body in arrival.bodies:
                 self._bodies.begin(body)
             await self._connections.begin(arrival.move)
@@ -335,6 +337,7 @@ class Arrivals:
                 await self._end_body(body)
             await self._end_helpers(arrival.move)
             await self._descendants.remove(arrival.directory)
+            await self._descendants.give_back(arrival)
             await self._connections.refuse(arrival.move)
             if any(one.spec.home == self._locator.node for one in arrival.descendants):
                 await self._held.hold_all(arrival.source, arrival.pids[1:])
@@ -412,7 +415,7 @@ class Arrivals:
         if file is None:
             return PluginAnswer(Verdict.REFUSED)
         try:
-            if file.opened and not (arrival.stood and arrival.stood.has(file)):
+            if file.opened and arrival.find_kept(file) is None:
                 fd = await self._open_again(arrival, file, asker)
             else:
                 fd = await self._open(arrival, file)
@@ -449,8 +452,7 @@ class Arrivals:
         """Return a descriptor for an open file of the process."""
         flags = file.flags & (os.O_ACCMODE | os.O_NONBLOCK)
         saved = path_of(arrival.directory, file.entry)
-        if (stood := arrival.stood) and stood.has(file):
-            own = stood.kept[file.fd]
+        if (own := arrival.find_kept(file)) is not None:
             return await self._relays.bring_home(own, saved, flags) if file.relay else os.dup(own)
         if file.process:
             return await self._device.open(file.process, flags)

@@ -2,20 +2,27 @@
 """The PIDs of an arriving family's descendants, which CRIU forks and which replace no process.
 
 So their ghosts here have to go. Only members wait for a descendant, and so no parent notices. If
-the move fails, the descendants get held ghosts, as after a reboot of this node.
+the move fails, the descendants get held ghosts, as after a reboot of this node. ssid keeps the
+ghosts' descriptors meanwhile, for the restored processes or for the held ghosts.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import errno
 from pathlib import Path
 
-from ssi.node.base.waiting import wait_until
+from ssi.common.errors import SsiError
+from ssi.node.base.waiting import by_own_thread, wait_until
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.move.arrival import Arrival, Newcomer
+from ssi.node.migration.move.arrival import Arrival, Newcomer, Stood
+from ssi.node.migration.move.imaging import Criu
+from ssi.node.process.descriptors import MOST
+from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import BodyPhase, on_forked
 from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
+from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.messages import SignalBody
 from ssi.node.process.wiring import ProcessTable
 
@@ -25,7 +32,8 @@ ENDED_S = 3.0
 
 
 class Descendants:
-    def __init__(self, table: ProcessTable) -> None:
+    def __init__(self, table: ProcessTable, criu: Criu) -> None:
+        self._criu = criu
         self._table = table
         self._locator = table.locator
         self._kernel = table.locator.kernel
@@ -38,10 +46,17 @@ class Descendants:
             pid = member.spec.pid
             if not await self._locator.stand_ins.make_room(pid):
                 raise self._refuse(pid, "its PID is taken")
-        for member in arrival.descendants:
-            if ghost := ghosts.find(member.spec.pid):
-                self._check_unused(ghost.now, member, arrival)
-        await self._table.family.dismiss(arrival.pid, [pid for pid in pids if ghosts.find(pid)])
+        found = [
+            (ghost, one) for one in arrival.descendants if (ghost := ghosts.find(one.spec.pid))
+        ]
+        for ghost, member in found:
+            self._check_replaceable(ghost.now, member, arrival)
+        for ghost, member in found:
+            try:
+                await self._take_descriptors(ghost, member, arrival)
+            except (OSError, SsiError) as error:
+                raise self._refuse(member.spec.pid, "its ghost has been killed") from error
+        await self._table.family.dismiss(arrival.pid, [member.spec.pid for _, member in found])
 
         def list_taken() -> list[int]:
             left = {body.pid for body in self._bodies if body.phase is BodyPhase.LEFT}
@@ -61,15 +76,49 @@ class Descendants:
         text = f"its descendant {pid}: {reason} on node{self._locator.node}"
         return CannotMove(text, number=errno.EAGAIN)
 
-    def _check_unused(self, ghost: Ghost, member: Newcomer, arrival: Arrival) -> None:
+    def _check_replaceable(self, ghost: Ghost, member: Newcomer, arrival: Arrival) -> None:
         pid = ghost.pid
         if ghost.kind is GhostKind.GHOST and ghost.id != member.spec.ghost:
             raise self._refuse(pid, "its PID is taken")
-        is_used = ghost.users.others or member.spec.left
-        if not ghost.held and (is_used or any(file.is_of(ghost) for file in arrival.files)):
-            raise self._refuse(pid, "a descriptor that only it had is still in use")
+        # The launcher could not give more descriptors to a held ghost.
+        if len(self._list_used(ghost, member, arrival)) > MOST:
+            raise self._refuse(pid, f"more than {MOST} descriptors that only it had are in use")
         if any(isinstance(request, SignalBody) for request in ghost.outbox):
             raise self._refuse(pid, "a signal is on its way")
+
+    def _list_used(self, ghost: Ghost, member: Newcomer, arrival: Arrival) -> set[int]:
+        """Return the ghost's descriptors that the family or other processes use."""
+        if not ghost.has_descriptors:
+            return set()
+        users = ghost.users.move(arrival.source, self._locator.node, member.spec.left)
+        return users.kept | {file.fd for file in arrival.files if file.is_of(ghost)}
+
+    async def _take_descriptors(
+        self, ghost: Cell[Ghost], member: Newcomer, arrival: Arrival
+    ) -> None:
+        """Duplicate a ghost's descriptors, and have it leave a fork for their other users."""
+        ghosts, pid = self._table.ghosts, ghost.now.pid
+        if not (used := self._list_used(ghost.now, member, arrival)):
+            return
+        # A user must not get at the descriptors of a set-user-ID program.
+        user, *others = set(self._kernel.read_caller(pid).uids)
+        ended = Stood(Cell(ghost.now))
+        arrival.ended.append((ended, 0 if others else user))
+        with contextlib.closing(self._criu.watch(pid)) as process:
+            ended.duplicate(arrival.files, used, process)
+        ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, member.spec.left)
+        if ghost.now.users.others:
+            if ghost.now.held:
+                ghosts.dismissed.add(pid)
+            await ghosts.send_home(ghost, arrival.move)
+
+    async def give_back(self, arrival: Arrival) -> None:
+        """Replace the ghosts with descriptors that a failed move has ended."""
+        for ended, user in arrival.ended:
+            assert ended.ghost
+            ended.refuse_descriptors(arrival.files)
+            await self._table.held.replace(ended.ghost.now, user, ended.kept)
+            await by_own_thread(ended.close)
 
     def on_fork(self, arrival: Arrival, pid: int) -> None:
         """Give a copy its CPU usage, from which its limits and timers will count."""

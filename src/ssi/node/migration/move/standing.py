@@ -11,7 +11,7 @@ import dataclasses
 import errno
 import os
 import signal
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator
 
 from ssi.common.errors import SsiError
 from ssi.node.base.waiting import wait_at_most
@@ -20,8 +20,6 @@ from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict, mak
 from ssi.node.migration.criu.watched import Watched, wait_first
 from ssi.node.migration.move.arrival import Arrival, ArrivalStage, Stood
 from ssi.node.migration.move.equipment import Equipment
-from ssi.node.migration.move.spec import RemoteFile
-from ssi.node.objects.relay.saved import pass_descriptors
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import BodyPhase, on_drop
 from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
@@ -98,8 +96,8 @@ class InPlaceRestores:
         try:
             self._ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, spec.left)
             # A ghost that only holds the PID since this node's reboot has lost its descriptors.
-            if not ghost.now.held:
-                _duplicate(stood, arrival.files, ghost, stander)
+            if ghost.now.has_descriptors:
+                stood.duplicate(arrival.files, ghost.now.users.kept, stander)
             arrival.give_up()
             if ghost.now.kind != GhostKind.GHOST:
                 arrival.first.body = self._bodies.expect_in_place(
@@ -157,9 +155,7 @@ class InPlaceRestores:
             arrival.take_back()
             return PluginAnswer(Verdict.STAND_IN, listener)
         arrival.take_back()
-        for file in arrival.files:
-            if file.relay and stood.has(file):
-                pass_descriptors(stood.kept[file.fd], passes=False)
+        stood.refuse_descriptors(arrival.files)
         return make_ghost(ghost.now.node, stood.kept)
 
     # -- a stand-in ------------------------------------------------------------------------------
@@ -216,16 +212,3 @@ async def _await_failure(arrival: Arrival, stander: Watched) -> None:
         await wait_at_most(
             BACK_S, wait_first([arrival.wait(ArrivalStage.BACK), stander.ended.wait()])
         )
-
-
-def _duplicate(
-    stood: Stood, files: Collection[RemoteFile], ghost: Cell[Ghost], stander: Watched
-) -> None:
-    """Duplicate the ghost's descriptors that this or other processes use; raises OSError."""
-    wanted = {one.fd for one in files if one.is_of(ghost.now)}
-    for fd in wanted | ghost.now.users.kept:
-        try:
-            stood.kept[fd] = stander.take(fd)
-        except OSError:
-            if fd in wanted:
-                raise

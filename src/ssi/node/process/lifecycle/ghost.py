@@ -104,6 +104,7 @@ class Ghost(TableEntry):
         "phase",
         "kind",
         "held",
+        "inherits",
         "adopted",
         "parent",
         "below",
@@ -125,6 +126,8 @@ class Ghost(TableEntry):
     kind: GhostKind = GhostKind.GHOST
     held: bool = False
     """This node has rebooted since the body started: the descriptors are gone."""
+    inherits: bool = False
+    """A held ghost has got the descriptors of the ghost that a failed move has ended."""
     adopted: bool = False
     """The ghost was left behind by a move, or is a placeholder."""
     parent: int = 0
@@ -181,6 +184,10 @@ class Ghost(TableEntry):
     @property
     def lives(self) -> bool:
         return self.phase in {GhostPhase.STARTING, GhostPhase.LIVES}
+
+    @property
+    def has_descriptors(self) -> bool:
+        return self.inherits or not self.held
 
     @property
     def connected(self) -> bool:
@@ -243,7 +250,7 @@ class Ghost(TableEntry):
 
     def advance(self, boots: Boots | None) -> Self:
         ghost = _send(_poll(_end(_check_nodes(self, boots))) if self.lives else self)
-        shares = ghost.lives and not ghost.held and not ghost.over
+        shares = ghost.lives and ghost.has_descriptors and not ghost.over
         shared = (ghost.pid if ghost.start_time else 0) if shares else None
         if shared != ghost.shared:
             ghost = replace(ghost, shared=shared).do(Share(shared))
