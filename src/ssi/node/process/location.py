@@ -56,11 +56,25 @@ class Locator:
         """Callbacks for a process that is about to arrive or leave."""
         self.on_arrival: list[Callable[[int, int], None]] = []
         """Callbacks that take the PID and the source node of each process that has moved here."""
+        self.on_freeze: list[Callable[[str, Sequence[int]], Awaitable[None]]] = []
+        """Callbacks that take a move, and the processes that it is about to freeze here."""
+        self.on_outcome: list[Callable[[str, int], None]] = []
+        """Callbacks that take such a move, and the node where its processes run again."""
 
     async def notify_move(self, pid: int) -> None:
         """Tell the callbacks to forget where process `pid` was."""
         for callback in self.on_move:
             await callback(pid)
+
+    async def notify_freeze(self, move: str, pids: Sequence[int]) -> None:
+        """Tell the callbacks which processes `move` takes away; a later call may add some."""
+        for callback in self.on_freeze:
+            await callback(move, pids)
+
+    def notify_outcome(self, move: str, node: int) -> None:
+        """Tell the callbacks that the processes of `move` run on `node`; may be repeated."""
+        for callback in self.on_outcome:
+            callback(move, node)
 
     def notify_arrival(self, pid: int, former: int) -> None:
         """Tell the callbacks that process `pid` has come from node `former`."""
