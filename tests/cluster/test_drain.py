@@ -8,8 +8,10 @@ import json
 import pytest
 
 from ssi.testing import wait_until
+from support import desktop
 from support.clusters import started
 from support.jobs import AWAIT, JOBS, Desk, Job, Tmux
+from support.packages import install_packages
 from support.prepared import copy_prepared
 
 UNIT = "[Service]\nExecStart=sleep infinity\n"
@@ -17,7 +19,7 @@ UNIT = "[Service]\nExecStart=sleep infinity\n"
 
 @pytest.fixture(scope="module")
 def own(ssi):
-    with started(ssi, 3, "-m", "256", "-r", str(copy_prepared(ssi.images.root.parent))) as cluster:
+    with started(ssi, 3, "-m", "400", "-r", str(copy_prepared(ssi.images.root.parent))) as cluster:
         yield cluster
 
 
@@ -67,6 +69,18 @@ def test_a_drain_does_what_its_check_says(cluster):
     assert order(cluster, "drain", node).out == f"node{node} is drained\n"
     cluster.crash(node)
     job.finish(other)
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("has_packages", [False, True], ids=["common", "installed"])
+def test_interactive_work_does_not_block(cluster, has_packages):
+    if has_packages:
+        install_packages(cluster, *desktop.PACKAGES)
+    session = desktop.Desktop(cluster, 3, desktop.INSTALLED if has_packages else desktop.COMMON)
+    for options in ["--check"], []:
+        assert not list_blockers(cluster, 3, *options)
+    cluster.crash(3)
+    session.finish(1)
 
 
 def test_each_node_in_turn_is_drained_stopped_and_added(cluster):
