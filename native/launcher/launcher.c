@@ -42,6 +42,7 @@
 #include "filter.h"
 #include "launcher.h"
 #include "../lib/capabilities.h"
+#include "../lib/clocks.h"
 #include "../lib/closed.h"
 #include "../lib/ghostly.h"
 
@@ -250,6 +251,15 @@ static int take_place(const struct launcher_start *start)
 	return 0;
 }
 
+/* A stock kernel refuses both calls. */
+static void show_origin(const struct launcher_start *start)
+{
+	if (start->start_ns)
+		(void)prctl(SHOW_START, (unsigned long)getpid(), (unsigned long)start->start_ns, 0UL, 0UL);
+	if (start->parent)
+		(void)prctl(SHOW_PARENT, (unsigned long)getpid(), (unsigned long)start->parent, 0UL, 0UL);
+}
+
 /* Makes a mount namespace in which only /dev differs: other mounts follow the first namespace. */
 static int make_visitors_space(const char *devices)
 {
@@ -360,6 +370,7 @@ static void run(const struct request *request, const struct spec *spec, int *fai
 		return;
 	if (!start->argc)
 		stand_in(request, *failures);
+	show_origin(start);
 	if (move_fds(request, spec, failures) || become(spec))
 		return;
 	if (chdir(spec->directory[0])) {
@@ -798,7 +809,7 @@ static int be_again(void)
 	server = fcntl(STDERR_FILENO + 1, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
 	close(STDERR_FILENO + 1);
 	/* Listen again, so that a client sees the stand-in as its peer. */
-	if (server < 0 || listen(server, BACKLOG) || mlockall(MCL_CURRENT) || settle())
+	if (server < 0 || listen(server, BACKLOG) || enter_cluster_clocks() || mlockall(MCL_CURRENT) || settle())
 		return fail("again");
 	mark_as_ghost();
 	has_strangers = true;
@@ -850,6 +861,8 @@ int main(int argc, char **argv)
 	if (setns(space, CLONE_NEWNS) || chdir("/") || mount(NULL, "/", NULL, MS_REC | MS_SHARED, NULL))
 		return fail(argv[2]);
 	close(space);
+	if (enter_cluster_clocks())
+		return fail("the time namespace");
 	if (settle())
 		return fail("signals");
 	if (!strcmp(argv[1], "0")) /* a separate machine has nothing foreign */

@@ -65,6 +65,8 @@ struct launcher_start {
 	struct launcher_request_head head;
 	int32_t pid;		   /* the wanted PID; 0: any */
 	uint64_t blocked, ignored; /* signals */
+	int64_t start_ns;	   /* the start time that /proc is to show; 0: the real one */
+	int32_t parent;		   /* likewise */
 	uint32_t uid, euid, gid, egid, umask;
 	int32_t nice;
 	uint32_t flags;

@@ -7,6 +7,8 @@
 #include <sys/prctl.h>
 
 enum { SET_GHOST = 0x55100001, SUBSTITUTE = 0x55100003, SKIP_REAPERS = 0x55100004 };
+/* image/kernel/patches/shown-origin.patch */
+enum { SHOW_START = 0x55100006, SHOW_PARENT = 0x55100007 };
 
 static inline bool kernel_knows_ghosts(void)
 {

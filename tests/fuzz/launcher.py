@@ -15,7 +15,7 @@ from support.porters import connect_soon
 CONNECTIONS = 100
 START, FORGET, KEEP, END, ADOPT = range(1, 6)
 LISTED = 4
-IN_PLACE, FLAGS_AT = 8, 112
+IN_PLACE, FLAGS_AT = 8, 124
 LAUNCHER = "/launcher.sock"
 
 
@@ -73,10 +73,12 @@ def make_start(dice: Dice, fds: int) -> tuple[bytes, bytes]:
     variables = [b"PATH=/bin", b"A=" + dice.payload().hex().encode()][: dice.randrange(3)]
     limits, groups, user = dice.pick(0, 0, 1, 2), dice.randrange(3), dice.pick(0, sandbox.USER)
     fixed = struct.pack(
-        "=iQQ5IiIi6I",
+        "=iQQqi5IiIi6I4x",
         dice.pick(0, 0, 2000 + dice.randrange(99)),
         dice.edge(64),
         dice.edge(64),
+        dice.edge(63),
+        dice.edge(31),
         user,
         user,
         user,

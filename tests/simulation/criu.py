@@ -231,7 +231,7 @@ class Criu:
     find_half_read = returns(())
     find_shared = list_locks = list_instructions = list_watches = list_pending = returns(())
     check_instructions = check_capacity = check_threads = check_room = returns(None)
-    set_clocks = take_place = add_child_signal = returns(None)
+    continue_clocks = restore_unsaved = take_place = add_child_signal = returns(None)
     reap = end_takers = return_nices = returns(None)
     lifting_signal_limit = returns(contextlib.nullcontext())
 

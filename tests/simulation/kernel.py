@@ -172,14 +172,14 @@ def returns_later(value):
 class Kernel:
     """One ssid's LocalKernel."""
 
-    has_substitutes = has_mounts = True
+    has_substitutes = has_mounts = has_origins = True
     yield_cpu = reserve = take_flocks = raise_total = raise_usage = read_stops = returns(None)
     read_total = read_limits = list_inherited = find_for_start = returns(())
     read_usage = returns(((), ()))
     is_fork = returns(False)
-    drop_name = returns(None)
+    drop_name = show_parent = returns(None)
     read_cgroup = returns("")
-    mounts_of = returns(0)
+    mounts_of = read_start_ns = returns(0)
     any_pid = returns(contextlib.nullcontext())
 
     def __init__(self, ssid, make_client):
@@ -223,6 +223,9 @@ class Kernel:
     def list_group(self, group):
         return [pid for pid, one in self._all.items() if one.group == group and one.status is None]
 
+    def list_zombies(self, group):
+        return [pid for pid, one in self._all.items() if one.group == group and one.is_reapable]
+
     def list_children(self, pid):
         return [child.pid for child in self._read(pid, "children", [])]
 
@@ -243,6 +246,8 @@ class Kernel:
 
     def parent_of(self, pid):
         return getattr(self._all[pid].parent, "pid", 1) if self.exists(pid) else 0
+
+    read_shown_parent = parent_of
 
     def group_of(self, pid):
         return self._read(pid, "group")

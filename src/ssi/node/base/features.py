@@ -113,6 +113,11 @@ NAMES = Feature(
 GATES = Feature(
     "gates", Path("/dev/gates").exists, "a family that moves may miss a signal or a Unix client"
 )
+ORIGINS = Feature(
+    "origins",
+    _function("prctl_shown"),
+    "a move changes the start time, and the parent of an orphan",
+)
 SECUREBITS = Feature(
     "securebits",
     lambda: "Securebits" in read_status(os.getpid()),
@@ -140,6 +145,7 @@ ALL = (
     GATES,
     LOCALHOST,
     NAMES,
+    ORIGINS,
     SECUREBITS,
     Feature("terminals", _option("devpts", "first", "0"), "all nodes have a /dev/pts/0"),
     Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),

@@ -15,8 +15,8 @@ class LoneCluster(Cluster):
     """A cluster of one node, whose messages come back in the loop's next turn."""
 
     async def join(self) -> None:
-        self._members.view = RingChanged(1, True, (self.node,))
-        self._members.claim_vote(first=not self.has_predecessor)
+        self.members.view = RingChanged(1, True, (self.node,))
+        self.members.claim_vote(first=not self.has_predecessor)
         own = frozenset({self.node})
         self._take(self._replica.change(own, frozenset(), own, firm=True))
 

@@ -19,6 +19,7 @@ from ssi.common.nodes import FEW, fold_nodes
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.logs import set_view
 from ssi.node.base.smallfiles import replace_file
+from ssi.node.base.timens import read_boot_date
 from ssi.node.base.waiting import lengthen
 from ssi.node.cluster.cpg import MAX_MESSAGE, Change, Group
 from ssi.node.cluster.members import Members, retry
@@ -84,7 +85,7 @@ class Cluster:
         self.on_change: list[OnChange] = []
         self.before_up: list[Callable[[], Awaitable[None]]] = []
         """The steps that the boot takes in the userland, before this node becomes a member."""
-        self._members = members
+        self.members = members
         self._host = host
         self._said: Membership | None = None
         self.has_predecessor = SAVED.exists()
@@ -202,10 +203,10 @@ class Cluster:
             self._queue.clear()
 
     def _learn(self) -> None:
-        ring = self._members.view.members if self._members.view else ()
+        ring = self.members.view.members if self.members.view else ()
         self._take(
             self._replica.learn(
-                voter=self._members.votes, founder=self._members.founds, ring=frozenset(ring)
+                voter=self.members.votes, founder=self.members.founds, ring=frozenset(ring)
             )
         )
 
@@ -215,7 +216,7 @@ class Cluster:
         self._lost |= change.lost
         # A node that was away may have continued without this node, or the other way round.
         firm = not change.merged & self._lost
-        if not self._members.votes and change.lost:
+        if not self.members.votes and change.lost:
             firm = False
         self._take(self._replica.change(change.members, change.left, change.joined, firm=firm))
 
@@ -448,7 +449,7 @@ class Cluster:
         """Propose that this node is coming up; return when the view has this boot."""
         state = await self.wait_known()
         if not state.view.is_alive(self.node, self.boot):
-            self.propose(Coming(self.node, self.boot, time.time()))
+            self.propose(Coming(self.node, self.boot, time.time(), read_boot_date()))
         await self.changes.wait_for(lambda: self.state.view.boot_of(self.node) == self.boot)
 
     async def rise(self) -> None:

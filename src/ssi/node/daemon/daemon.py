@@ -135,9 +135,15 @@ async def run(  # noqa: PLR0915 - only wiring
         testbed = TestBed(settings.data, host, cluster, clocks)
         Feed(settings.interface, cluster, ics, space.table, local)
 
+        has_uptime = group.create_task(clocks.join())
+
+        async def open_userland(services: asyncio.TaskGroup) -> None:
+            await asyncio.shield(has_uptime)
+            await space.open(services)
+
         async def open_node() -> None:
             async with asyncio.TaskGroup() as services:
-                if await boot.run(lambda: space.open(services)):
+                if await boot.run(partial(open_userland, services)):
                     for service in (
                         forget_orphans(launcher),
                         auto_restart("the root's log", rootlog.run),

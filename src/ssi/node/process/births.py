@@ -84,7 +84,9 @@ class Births:
                     # No user has asked for this node, so the program must not lose its parent.
                     raise OSError(errno.EEXIST, "taken", f"the PID of parent {parent}")
                 if above.now.is_for_visitors:
-                    program = dataclasses.replace(program, session=True, group=LEADS)
+                    program = dataclasses.replace(
+                        program, session=True, group=LEADS, shown_parent=parent
+                    )
                 await self._open_all(body, descriptors, fds)
                 cgroup = self._bodies.make_cgroup(request.unit)
                 program = dataclasses.replace(program, cgroup=cgroup)
@@ -158,4 +160,5 @@ def _make_program(request: StartBody, command: frames.Call) -> Program:
         death_signal=request.death_signal,
         named=request.named,
         packed=command.packed,
+        start_ns=request.start_ns,
     ).with_credentials(caller)

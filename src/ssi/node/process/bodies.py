@@ -178,6 +178,8 @@ class Bodies(Driver[Body]):
     async def _orphan(self, body: Cell[Body]) -> None:
         """End the stand-in of a parent that has ended, so that the kernel orphans the body."""
         if body.now.parent:
+            # The visitors' stand-in does not end.
+            self._kernel.show_parent(body.now.pid, 1)
             await self._stand_ins.end(body.now.parent)
 
     def watch_below(self, parent: int) -> None:

@@ -55,6 +55,8 @@ class Child(Record):
     stops: Stops | None = None
     status: messages.Status | None = None
     """The end that the child's placeholder has got, and that no node may know any more."""
+    has_ended: bool = False
+    """The parent may know of the child's end already."""
 
 
 class Family:
@@ -93,7 +95,8 @@ class Family:
                 whose = self._kernel.read_caller(pid)
                 uid, gid = whose.uids[0], whose.gids[0]
                 stops = self._kernel.read_stops(pid)
-                found.append(Child(pid, group, session, uid, gid, node, stops, status))
+                has_ended = self._kernel.read_zombie(pid) is not None
+                found.append(Child(pid, group, session, uid, gid, node, stops, status, has_ended))
         # A group's leader first: the others join it.
         return sorted(found, key=lambda child: child.group != child.pid)
 
@@ -316,6 +319,18 @@ class Family:
         for child in children:
             if child.stops and self._kernel.parent_of(child.pid) == parent:
                 self._kernel.restore_stops(child.pid, child.stops, is_placeholder=child.pid in away)
+
+    async def await_zombies(self, parent: int, children: Collection[Child]) -> None:
+        """Let the placeholders of uncollected children end before their parent runs again."""
+        away = {ghost.now.pid for ghost in self._list_placeholders(parent)}
+        if ended := [child.pid for child in children if child.has_ended and child.pid in away]:
+            self.settle(parent, continues=True)
+
+            def have_ended() -> bool:
+                kernel = self._kernel
+                return all(kernel.read_zombie(p) is not None or not kernel.exists(p) for p in ended)
+
+            await wait_until(have_ended, timeout_s=REAPED_S)
 
     def settle(self, parent: int, *, continues: bool) -> None:
         """Finish a parent's arrival; `continues` says whether the parent runs here."""

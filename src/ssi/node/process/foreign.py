@@ -250,7 +250,15 @@ class Foreign:
         if self._locator.find(pid) == self._locator.node or is_thread_of(call.thread, pid):
             return True
         # A restarted ssid knows only those restores that had finished.
-        return is_restorer(call.thread)
+        return is_restorer(call.thread) or self._is_moved_zombie(pid)
+
+    def _is_moved_zombie(self, pid: int) -> bool:
+        """Return whether `pid` is a zombie that has come with a process tree; it has no record."""
+        locator, kernel = self._locator, self._kernel
+        if locator.only_holds_pid(pid) or kernel.read_zombie(pid) is None:
+            return False
+        parent = kernel.parent_of(pid)
+        return bool(origin_of(parent)) and not locator.only_holds_pid(parent)
 
     # -- signals ---------------------------------------------------------------------------------
 
@@ -376,7 +384,16 @@ class Foreign:
             return CallVerdict(error=errno.ESRCH)
         sending = Sending(group, 0, number, b"", self._kernel.read_caller(call.thread))
         request = self._make(inquiries.SignalGroup, call, sending)
-        return await self._confirm(request, await self.signal_group(request))
+        reply = await self.signal_group(request)
+        # A group exists until its last zombie is collected.
+        if reply.error == errno.ESRCH and (zombies := self._list_uncollected(group)):
+            reply = reply_to(lambda: _send_to(self._kernel, zombies, sending, request.session))
+        return await self._confirm(request, reply)
+
+    def _list_uncollected(self, group: int) -> list[int]:
+        """Return a group's zombies whose parents run here."""
+        parents = {pid: self._kernel.parent_of(pid) for pid in self._kernel.list_zombies(group)}
+        return [pid for pid in parents if not self._locator.stand_ins.is_helper(parents[pid])]
 
     async def signal_group(self, request: inquiries.SignalGroup) -> Reply:
         """Signal the members that rest, node by node; then follow each of the others."""

@@ -11,7 +11,15 @@ import signal
 from collections.abc import Collection
 
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import join_masks, kill, list_userland, read_stat, read_status
+from ssi.node.base.processes import (
+    join_masks,
+    kill,
+    list_pids,
+    list_userland,
+    read_stat,
+    read_status,
+    state_of,
+)
 from ssi.node.base.smallfiles import closing_fd, read_text
 
 
@@ -23,6 +31,11 @@ def list_people() -> list[int]:
 def list_group(group: int) -> list[int]:
     """Return the processes of this node that are in a process group."""
     return [pid for pid in list_people() if group_of(pid) == group]
+
+
+def list_zombies(group: int) -> list[int]:
+    """Return the zombies of this node that are in a process group."""
+    return [pid for pid in list_pids() if group_of(pid) == group and state_of(pid) == "Z"]
 
 
 def has_members(group: int) -> bool:

@@ -17,6 +17,7 @@ from ssi.node.base import (
     marks,
     pids,
     processes,
+    shown,
     smallfiles,
     usage,
 )
@@ -60,6 +61,7 @@ class LocalKernel:
     """Has the files that outlive ssid, but not the node."""
     has_substitutes = features.SUBSTITUTES
     has_mounts = features.MOUNTS
+    has_origins = features.ORIGINS
 
     # -- looks at processes ------------------------------------------------------------------------
 
@@ -73,11 +75,14 @@ class LocalKernel:
     read_stat = staticmethod(processes.read_stat)
     read_status = staticmethod(processes.read_status)
     parent_of = staticmethod(jobcontrol.parent_of)
+    read_start_ns = staticmethod(shown.read_start_ns)
+    read_shown_parent = staticmethod(shown.read_shown_parent)
     group_of = staticmethod(jobcontrol.group_of)
     session_of = staticmethod(jobcontrol.session_of)
     list_children = staticmethod(jobcontrol.list_children)
     list_tree = staticmethod(jobcontrol.list_tree)
     list_group = staticmethod(jobcontrol.list_group)
+    list_zombies = staticmethod(jobcontrol.list_zombies)
     list_people = staticmethod(jobcontrol.list_people)
     is_in_use = staticmethod(jobcontrol.is_in_use)
     look = staticmethod(waking.look)
@@ -109,6 +114,7 @@ class LocalKernel:
     holding = staticmethod(holding.holding)
     restore_stops = staticmethod(stops.restore_stops)
     drop_name = staticmethod(marks.drop_name)
+    show_parent = staticmethod(shown.show_parent)
     raise_usage = staticmethod(usage.raise_usage)
     raise_total = staticmethod(usage.raise_total)
     any_pid = staticmethod(pids.any_pid)

@@ -55,6 +55,8 @@ class StartBody(Request[StartFailure | None], kind="body-start"):
     """The first part of the command's argv and environment; further parts follow."""
     unit: str = ""
     """The unit in whose cgroup the ghost is."""
+    start_ns: int = 0
+    """The ghost's start time, on the cluster's boot clock."""
 
 
 class SignalBody(Request[bool], kind="body-signal"):

@@ -14,7 +14,7 @@ import struct
 
 from ssi.common.wire import Natural, Record
 from ssi.node.base import features
-from ssi.node.base.smallfiles import closing_fd, read_record
+from ssi.node.base.smallfiles import closing_fd, on_failure, read_record
 
 _CUSE_IOC_AS_PIPE = 0x40205302
 _SHOWN = re.compile(r"^as-pipe:\t(.*)$", re.MULTILINE)
@@ -27,12 +27,14 @@ class Pipe(Record):
     device: Natural
     uid: Natural
     gid: Natural
+    mode: Natural = 0o600
 
 
 def read_pipe(pid: int, fd: int, status: os.stat_result) -> Pipe | None:
     """Return how a process's descriptor is to look on another node; raises OSError."""
     if not stat.S_ISCHR(status.st_mode):
-        return Pipe(status.st_ino, status.st_dev, status.st_uid, status.st_gid)
+        mode = stat.S_IMODE(status.st_mode)
+        return Pipe(status.st_ino, status.st_dev, status.st_uid, status.st_gid, mode)
     shown = _SHOWN.search(read_record(f"/proc/{pid}/fdinfo/{fd}"))
     return Pipe(*map(int, shown[1].split())) if shown else None
 
@@ -43,4 +45,7 @@ def show_as(fd: int, pipe: Pipe | None) -> int:
         return fd
     shown = bytearray(struct.pack("=4Q", pipe.inode, pipe.device, pipe.uid, pipe.gid))
     with closing_fd(fd):
-        return int(fcntl.ioctl(fd, _CUSE_IOC_AS_PIPE, shown))
+        new = int(fcntl.ioctl(fd, _CUSE_IOC_AS_PIPE, shown))
+    with on_failure(lambda: os.close(new)):
+        os.fchmod(new, pipe.mode)
+    return new

@@ -90,6 +90,10 @@ class StandIns(Driver[StandIn]):
         """The PIDs of the visitors' stand-ins."""
         return [one.found_by for one in self if one.is_for_visitors]
 
+    def is_helper(self, pid: int) -> bool:
+        """Return whether `pid` is a stand-in or the launcher."""
+        return pid in self or pid == self._launcher.pid
+
     def client_of(self, pid: int) -> Launcher:
         """Return the client of a stand-in; the launcher's if there is no such stand-in."""
         return self._clients.get(self.find(pid), self._launcher)

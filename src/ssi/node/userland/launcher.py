@@ -50,7 +50,7 @@ LISTENER = "listener"
 
 _HEAD = struct.Struct("=I64s")
 _ADOPT = struct.Struct("=I64si")
-_START = struct.Struct("=I64siQQIIIIIiIiIIIIII")
+_START = struct.Struct("=I64siQQqiIIIIIiIiIIIIII4x")
 _CAPABILITIES = struct.Struct("=6Q")
 _REPLY = struct.Struct("=I64sii")
 
@@ -128,6 +128,9 @@ class Program(Value):
     """The directory of the process's cgroup."""
     capabilities: Capabilities | None = None
     """The capabilities before the exec; None for those that a login of this user gets."""
+    start_ns: int = 0
+    shown_parent: int = 0
+    """The start on the cluster's boot clock, and the parent, that the userland is to see."""
 
     def with_credentials(self, caller: Caller) -> Program:
         """Return the program as `caller` would execute it."""
@@ -188,6 +191,8 @@ def _pack_start(
         program.pid,
         program.blocked,
         program.ignored,
+        program.start_ns,
+        program.shown_parent,
         program.uid,
         uid,
         program.gid,

@@ -109,6 +109,8 @@ class View(Record):
     """Runs the cluster-wide services; when this node is lost, the lowest member takes over."""
     life: str = ""
     """Names this life of the cluster: the boot ID of the first node."""
+    booted: float = 0.0
+    """The Unix time of the first node's boot, by that node's clock."""
     transitions: tuple[Transition, ...] = ()
     events: tuple[NodeEvent, ...] = ()
     cordons: Mapping[NodeNumber, Cordon] = dataclasses.field(default_factory=dict)
@@ -207,6 +209,8 @@ class Coming(Operation[View], kind="coming"):
     node: NodeNumber
     boot: str
     time: float
+    booted: float = 0.0
+    """The Unix time of the node's boot."""
 
     def apply(self, now: View, _: View) -> View:
         node, former = self.node, now.boot_of(self.node)
@@ -216,7 +220,7 @@ class Coming(Operation[View], kind="coming"):
             # A node cannot run twice, so its former boot is over.
             now = now.move(node, NodeState.KCLEANUP, former, self.time, "the node is back")
         elif not now.life:
-            now = dataclasses.replace(now, life=self.boot)
+            now = dataclasses.replace(now, life=self.boot, booted=self.booted)
         return now.move(node, NodeState.COMINGUP, self.boot, self.time, "ssid has joined")
 
 

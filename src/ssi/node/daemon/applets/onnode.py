@@ -185,6 +185,8 @@ class Onnode:
         parent, group, session, tty = map(int, fields[1:5])
         if (above := self._stand_ins.find(parent)) and above.now.is_substitute:
             parent = above.now.stands_for
+        else:
+            parent = self._kernel.read_shown_parent(pid)
         first, rest = pieces
         start = StartBody(
             ghost.now.id,
@@ -204,6 +206,7 @@ class Onnode:
             named,
             first,
             self._kernel.read_cgroup(pid),
+            self._kernel.read_start_ns(pid),
         )
         if not may_run and (loss := next(self._find_losses(start), None)):
             raise NotStarted(f"the command cannot run on node{ghost.now.node}: {loss}")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The clocks of a moving process, which run on independently of the nodes' clocks.
+"""The clocks of a process that moves or is saved.
 
-CRIU restores a process in a time namespace of its own, and notes the clocks of the dumping node. A
-process that has moved before has other clocks than that node.
+Most processes have the cluster's clocks (base/timens.py), and get them again on the target. A
+restarted process has a time namespace of its own, whose clocks continue from the checkpoint.
 """
 
 from __future__ import annotations
@@ -10,9 +10,7 @@ from __future__ import annotations
 import time
 
 from ssi.common.wire import Natural, Record
-from ssi.node.base.smallfiles import read_text
-
-SECOND = 10**9
+from ssi.node.base.timens import Offsets, read_cluster_offsets, read_offsets
 
 
 class ClockReadings(Record):
@@ -22,20 +20,27 @@ class ClockReadings(Record):
     boot: Natural
     real: Natural
     """The real time of the cluster."""
+    is_shared: bool = False
+    """These are the cluster's clocks."""
 
     def now(self) -> ClockReadings:
         """Return the readings, advanced to the present."""
         real = time.time_ns()
         passed = max(0, real - self.real)
-        return ClockReadings(self.monotonic + passed, self.boot + passed, real)
+        return ClockReadings(self.monotonic + passed, self.boot + passed, real, self.is_shared)
 
 
 def read_clocks(pid: int) -> ClockReadings:
     """Return the clocks of a process; raises OSError."""
-    ahead = {"monotonic": 0, "boottime": 0}
-    for line in read_text(f"/proc/{pid}/timens_offsets").splitlines():
-        name, seconds, nanoseconds = line.split()
-        ahead[name] = int(seconds) * SECOND + int(nanoseconds)
-    monotonic = time.clock_gettime_ns(time.CLOCK_MONOTONIC) + ahead["monotonic"]
-    boot = time.clock_gettime_ns(time.CLOCK_BOOTTIME) + ahead["boottime"]
-    return ClockReadings(monotonic, boot, time.time_ns())
+    return _read(read_offsets(pid))
+
+
+def read_cluster_clocks() -> ClockReadings:
+    """Return the clocks of this node's userland."""
+    return _read(read_cluster_offsets())
+
+
+def _read(offsets: Offsets) -> ClockReadings:
+    monotonic = time.clock_gettime_ns(time.CLOCK_MONOTONIC) + offsets.monotonic
+    boot = time.clock_gettime_ns(time.CLOCK_BOOTTIME) + offsets.boottime
+    return ClockReadings(monotonic, boot, time.time_ns(), offsets == read_cluster_offsets())

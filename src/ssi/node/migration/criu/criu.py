@@ -170,6 +170,8 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode, *, is_tree: b
         started = start_process(
             [
                 ENTER,
+                "-t",
+                f"/proc/{pid}/ns/time",
                 f"/proc/{pid}/ns/mnt",
                 PROGRAM,
                 "dump",

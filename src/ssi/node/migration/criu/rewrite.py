@@ -18,8 +18,9 @@ from pathlib import Path
 
 from ssi.node.base.processes import find_flagged
 from ssi.node.base.smallfiles import write_bytes
-from ssi.node.migration.criu import waits
-from ssi.node.migration.criu.clocks import SECOND, ClockReadings, read_clocks
+from ssi.node.base.timens import SECOND
+from ssi.node.migration.criu import unsaved, waits
+from ssi.node.migration.criu.clocks import ClockReadings, read_clocks, read_cluster_clocks
 from ssi.node.migration.criu.expiries import add_expiries
 from ssi.node.migration.criu.images import CriuImage, Fields, edit, read
 from ssi.node.process.signals import make_info
@@ -240,6 +241,7 @@ def free_processes(pids: Sequence[int], directory: Path) -> ClockReadings:
     add_expiries(directory)
     for pid in pids:
         note_advice(pid, directory)
+    unsaved.save(pids, list_threads(directory), directory)
     clocks = read_clocks(pids[0])
     waits.leave(directory, clocks)
     return clocks
@@ -277,8 +279,18 @@ def note_advice(pid: int, directory: Path) -> None:
                 mapping.set(_ADVICE, mapping.number(_ADVICE) | _WIPE_ON_FORK)
 
 
+def continue_clocks(directory: Path, dumped: ClockReadings) -> None:
+    """Give a moving process this node's clocks, unless it has its own or they would run back."""
+    here = read_cluster_clocks()
+    if dumped.is_shared and here.monotonic >= dumped.monotonic:
+        waits.arrive(directory, here)
+        (directory / "timens-0.img").unlink()  # CRIU then makes no namespace
+    else:
+        set_clocks(directory, dumped.now())
+
+
 def set_clocks(directory: Path, clocks: ClockReadings) -> None:
-    """Make the clocks of the process go on from `clocks`."""
+    """Give the process a time namespace of its own, whose clocks go on from `clocks`."""
     waits.arrive(directory, clocks)
     write_bytes(directory / SET_AT, b"%d" % time.time_ns())
     for entry in edit(directory, "timens-*.img"):

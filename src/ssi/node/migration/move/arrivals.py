@@ -160,7 +160,7 @@ class Arrivals:
         """Restore and hold the process, and record the arrival; raises CannotMove."""
         pid, spec = arrival.pid, arrival.spec
         self._kernel.hit("arrival-begun")
-        self._criu.set_clocks(arrival.directory, spec.clocks.now())
+        self._criu.continue_clocks(arrival.directory, spec.clocks)
         await self._locks.check(arrival.locks)
         self._criu.check_room(arrival.pids, arrival.directory)
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
@@ -184,10 +184,20 @@ class Arrivals:
             for member in arrival.pids:
                 stack.enter_context(self._criu.lifting_signal_limit(member, arrival.directory))
             await self._restore_with_children(arrival)
+        self._restore_unsaved(arrival)
         self._descendants.on_restored(arrival)
         self._family.restore_stops(pid, spec.children)
         arrival.save(self._kernel)
         self._kernel.hit("arrival-ready", arrival.criu_pid)
+
+    def _restore_unsaved(self, arrival: Arrival) -> None:
+        """Give the held processes what CRIU does not restore; raises CannotMove."""
+        try:
+            self._criu.restore_unsaved(arrival.pid, arrival.directory)
+        except OSError as error:
+            raise criu.CannotMove(f"the process cannot be restored: {error}") from error
+        is_adopted = self._locator.stand_ins.is_helper(self._kernel.parent_of(arrival.pid))
+        self._kernel.show_parent(arrival.pid, arrival.spec.shown_parent if is_adopted else 0)
 
     async def _reap_collected(self, arrival: Arrival) -> None:
         """Raise CannotMove if the process would find a child here that it has collected."""
@@ -304,6 +314,7 @@ class Arrivals:
         if continues and arrival.is_tree:
             await self._commons.claim(arrival.pid, arrival.directory)
         if continues:
+            await self._family.await_zombies(arrival.pid, arrival.spec.children)
             # The requester of the move need not wait for the rest, and CRIU takes the CPU as
             # soon as CRIU has the verdict.
             self._tasks.spawn(self._send_runs(arrival))

@@ -16,7 +16,7 @@ from ssi.node.base import processes
 from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics import landing
-from ssi.node.migration.criu import cpu, criu, rewrite, watched
+from ssi.node.migration.criu import cpu, criu, rewrite, unsaved, watched
 from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.criu.images import CriuImage, Fields
@@ -99,7 +99,8 @@ class Criu:
     remove_directory = staticmethod(capacity.remove)
     list_pending = staticmethod(rewrite.list_pending)
     find_highest = staticmethod(rewrite.find_highest)
-    set_clocks = staticmethod(rewrite.set_clocks)
+    continue_clocks = staticmethod(rewrite.continue_clocks)
+    restore_unsaved = staticmethod(unsaved.restore)
     take_place = staticmethod(rewrite.take_place)
     add_child_signal = staticmethod(rewrite.add_child_signal)
     lifting_signal_limit = staticmethod(rewrite.lifting_signal_limit)

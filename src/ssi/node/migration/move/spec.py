@@ -51,7 +51,10 @@ class Spec(Record):
     ghost: str
     """The id of the ghost."""
     parent: Natural
-    """0 for a process that is to have no parent."""
+    """The process whose stand-in is to be the parent; 0 for none.
+
+    For an orphan, this may be the dead leader of its session or group.
+    """
     ancestors: Sequence[Pid]
     group: Pid
     session: Natural
@@ -82,3 +85,5 @@ class Spec(Record):
     """The unit in whose cgroup the process is."""
     stops: Stops | None = None
     """What the parent of a descendant has collected."""
+    shown_parent: Natural = 0
+    """The result of the process's getppid()."""
