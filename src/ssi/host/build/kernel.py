@@ -73,6 +73,13 @@ def _drop_precompiled(tree: Path) -> None:
         path.unlink()
 
 
+def _drop_empty_objects(tree: Path) -> None:
+    """A compiler that was interrupted may leave an empty file, which make takes for finished."""
+    for path in tree.rglob("*.o"):
+        if not path.stat().st_size:
+            path.unlink()
+
+
 def compile_tree(tree: Path, make: Command, total: int, report: Report) -> None:
     """Run `make`, which compiles about `total` objects."""
     done = 0
@@ -84,6 +91,7 @@ def compile_tree(tree: Path, make: Command, total: int, report: Report) -> None:
             report.progress(done, max(total, done + 1))
 
     _drop_precompiled(tree)
+    _drop_empty_objects(tree)
     run(make, on_line)
     _drop_precompiled(tree)
 
