@@ -2,19 +2,16 @@
 /*
  * restart: resumes a saved process as its child, and ends as the child does.
  *
- * restart is set-user-ID root for one call, which makes a child with a PID that ssid chooses. The
- * child executes homecoming, which asks ssid for the process to become. restart opens the file with
- * the caller's rights, and ssid checks the contents.
+ * restart has no privileges, so ssid sees the caller's own credentials. restart opens the file, and ssid checks
+ * the contents. homecoming then creates the child, with the PID that ssid names.
  */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
-#include <linux/sched.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -23,7 +20,7 @@
 
 #define HOMECOMING "/usr/lib/ssi/homecoming"
 
-enum { NOT_EXECUTABLE = 126, CHUNK = 32 * 1024 };
+enum { CHUNK = 32 * 1024 };
 
 const char SAVED_NAME[] = "restart";
 
@@ -69,53 +66,39 @@ static int open_file(const char *path)
 	return SAVED_CONTINUES;
 }
 
-static void become(const char *move)
+/* Has homecoming create the child; returns 0 or an errno. */
+static int make_child(char *pid, char *move)
 {
-	char *const arguments[] = { (char *)(uintptr_t)HOMECOMING, (char *)(uintptr_t)move, NULL }; // NOLINT
-	char *const none[] = { NULL };
+	char program[] = HOMECOMING, *const arguments[] = { program, move, pid, NULL }, *const none[] = { NULL };
+	const pid_t helper = fork();
+	int status;
 
-	(void)execve(HOMECOMING, arguments, none);
-	_exit(NOT_EXECUTABLE);
-}
-
-/* Makes the child, and drops root's rights for good; returns 0 or an errno. */
-static int make_child(pid_t pid, const char *move)
-{
-	const uid_t user = getuid();
-	struct clone_args args = {
-		.exit_signal = SIGCHLD,
-		.set_tid = (uint64_t)(uintptr_t)&pid,
-		.set_tid_size = 1,
-	};
-	long made;
-	int failure;
-
-	if (setresuid((uid_t)-1, 0, (uid_t)-1))
-		return EPERM;
-	made = syscall(SYS_clone3, &args, sizeof(args));
-	failure = errno;
-	if (made == 0)
-		become(move);
-	if (setresuid(user, user, user))
-		_exit(SAVED_FAILED);
-	if (made < 0)
-		return failure;
-	child = (pid_t)made;
+	if (helper == 0) {
+		(void)execve(program, arguments, none);
+		_exit(errno);
+	}
+	if (helper < 0 || waitpid(helper, &status, 0) < 0)
+		return errno;
+	if (status)
+		return WIFEXITED(status) ? WEXITSTATUS(status) : EPERM;
+	child = (pid_t)strtol(pid, NULL, 10);
 	return 0;
 }
 
 /* Returns the exit status, or SAVED_CONTINUES to continue. */
 static int obey(int connection)
 {
-	char *words = (char *)frame.data, *end;
+	char *words = (char *)frame.data;
 
 	if (!strncmp(words, SAVED_OPEN, strlen(SAVED_OPEN)))
 		return open_file(words + strlen(SAVED_OPEN));
 	if (!strncmp(words, SAVED_START, strlen(SAVED_START)) && !child) {
-		const long pid = strtol(words + strlen(SAVED_START), &end, 10);
+		char *pid = words + strlen(SAVED_START), *move = strchr(pid, ' ');
 
-		if (*end == ' ')
-			(void)saved_report(connection, make_child((pid_t)pid, end + 1));
+		if (move) {
+			*move++ = 0;
+			(void)saved_report(connection, make_child(pid, move));
+		}
 	}
 	return SAVED_CONTINUES;
 }
@@ -195,8 +178,7 @@ int main(int argc, char **argv)
 
 	/* The caller may ignore SIGCHLD, and restart would then miss the child's status. */
 	(void)signal(SIGCHLD, SIG_DFL);
-	/* Drop root's rights until make_child needs them. */
-	if (setresuid((uid_t)-1, getuid(), (uid_t)-1) || argc < 1)
+	if (argc < 1)
 		return SAVED_FAILED;
 	for (int fd = 0; fd <= STDERR_FILENO; fd++)
 		if (fcntl(fd, F_GETFD) < 0 && open("/dev/null", O_RDWR) != fd)

@@ -314,7 +314,7 @@ def test_a_program_with_its_owners_rights(trio: Cluster) -> None:
     refused = trio.try_run(1, *as_user(1000, "checkpoint", pid, "/srv/stolen"))
     assert (refused.status, refused.err) == (
         1,
-        f"checkpoint: {pid}: the process has rights that you have not\n",
+        f"checkpoint: {pid}: the process is not dumpable, or has privileges that you lack\n",
     )
     assert trio.try_run(2, "test", "-e", "/srv/stolen").status
     trio.run(1, "kill", pid)

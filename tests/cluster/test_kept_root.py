@@ -37,7 +37,7 @@ tail -n 1 /etc/inittab.ssi
 [ -s /etc/profile.d/ssi-password.sh ]
 python3 -c 'import ssi.api; print(ssi.api.node_number())'
 onnode 1 clusternode_num
-stat -c %a /usr/bin/restart
+stat -c %a /usr/lib/ssi/homecoming
 """
 
 

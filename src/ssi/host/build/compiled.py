@@ -46,10 +46,9 @@ PYTHON_PACKAGE = "usr/lib/python3/dist-packages/ssi"
 
 HOMECOMING = "usr/lib/ssi/homecoming"
 
-RESTART = "usr/bin/restart"
-
-SET_USER_ID = frozenset({HOMECOMING, RESTART})
-"""Products that run as root for every caller."""
+MODES = {HOMECOMING: 0o4755, ONNODE: 0o711}
+"""homecoming runs as root for every caller. A process that executes an unreadable file is not
+dumpable: a ghost holds the descriptors of a process that its user may not be allowed to trace."""
 
 CRIU = "usr/lib/ssi/criu"
 """CRIU loads all files in this directory as plugins."""
@@ -107,7 +106,7 @@ PRODUCTS = (
     Product("usr/lib/ssi/enter", _list_c("criu/enter"), STATIC),
     Product("usr/lib/ssi/pager", _list_c("criu/pager criu/client criu/proc"), STATIC),
     Product("usr/bin/checkpoint", _list_c("bin/checkpoint bin/saved lib/local"), STATIC),
-    Product(RESTART, _list_c("bin/restart bin/saved lib/local"), STATIC),
+    Product("usr/bin/restart", _list_c("bin/restart bin/saved lib/local"), STATIC),
     Product("usr/bin/bash-ll", _list_c("bin/bash-ll"), STATIC),
     Product("usr/lib/ssi/attach", _list_c("bin/attach"), STATIC),
     Product(

@@ -85,9 +85,7 @@ def _add_copy(tar: tarfile.TarFile, name: str, path: Path) -> None:
         _add(tar, name, tarfile.SYMTYPE, 0o777, goal=os.fspath(path.readlink()))
         return
     mode = 0o755 if path.stat().st_mode & stat.S_IXUSR else 0o644
-    if name in compiled.SET_USER_ID:
-        mode |= stat.S_ISUID
-    _add(tar, name, tarfile.REGTYPE, mode, path.read_bytes())
+    _add(tar, name, tarfile.REGTYPE, compiled.MODES.get(name, mode), path.read_bytes())
 
 
 def _make_pages(directory: Path) -> dict[str, Path]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import errno
 import itertools
 import os
@@ -231,7 +232,10 @@ class Ghosts(Driver[Ghost]):
                 raise ProtocolError(f"{pid} as the keeper of {ghost.now.pid}")
         except (OSError, ValueError, IndexError):
             return  # the fork has just ended
-        self.apply(ghost, life.on_fork, pid, start_time)
+        # The porter takes the descriptors as root, so no other program of that user will do.
+        fork = dataclasses.replace(ghost.now, pid=pid, start_time=start_time)
+        if self._kernel.look(fork) is life.Sight.GHOST:
+            self.apply(ghost, life.on_fork, pid, start_time)
 
     async def settle(self, ghost: Cell[Ghost]) -> None:
         """Wait until the ghost has its orders: the next ssid would not know of them."""

@@ -10,6 +10,7 @@ from typing import Annotated
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.nodes import NodeNumber, parse_nodes
 from ssi.common.wire import Natural, Record
+from ssi.node.base.capabilities import Capabilities
 
 MAX_TEXT = 1000
 """Characters of path, arguments and all else that is text, together."""
@@ -75,6 +76,8 @@ class KeptProgram(Record):
     """A long job has the soft and hard resource limits, and the nice value, of its user."""
     saves: bool = False
     """Whether the program's stop needs the cluster, for a last checkpoint."""
+    capabilities: Capabilities | None = None
+    """A long job has the capabilities of its caller; None for those of a login."""
 
     def __post_init__(self) -> None:
         texts = (self.name, self.path, self.user, self.as_group, self.log, self.group, *self.args)

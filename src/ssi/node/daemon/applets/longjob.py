@@ -10,12 +10,12 @@ import os
 import resource
 
 from ssi.common.errors import Denied, SsiError
-from ssi.node.base.caller import read_limits
+from ssi.node.base.caller import Caller, read_limits
 from ssi.node.base.capabilities import Capability
-from ssi.node.base.processes import read_status
 from ssi.node.cluster.state.program import KeptProgram
 from ssi.node.cluster.state.slots import Slot
 from ssi.node.daemon.applets.command import AppletParser, Invocation, check_root, command
+from ssi.node.migration.checkpoint.permissions import check_can_restore
 from ssi.node.process.confinement import find_for_start
 from ssi.node.services.keepalive.config import LOGS
 from ssi.node.services.keepalive.listing import dump_slot
@@ -39,22 +39,23 @@ def _add_arguments(parser: AppletParser) -> None:
     parser.add_argument("directory")
 
 
-async def _check_gains_nothing(call: Invocation) -> None:
+async def _check_gains_nothing(call: Invocation, caller: Caller) -> None:
     """Raise SsiError if a job of the caller's account would have more rights than the caller."""
     request = call.request
     account = await asyncio.to_thread(find_account, str(request.uid), str(request.gid))
-    if request.uid and (more := {*account.groups} - {request.gid, *request.groups}):
+    more = {*account.groups} - {request.gid, *request.groups}
+    if more and not caller.has(Capability.SETGID):
         raise Denied(f"the job would be in group {min(more)}, and you are not; log in again")
-    if read_status(request.pid).get("NoNewPrivs") == ["1"]:
-        raise Denied("the caller may get no new privileges, which `restart` needs")
     visitors = call.space.locator.stand_ins.visitors
     for reason in find_for_start(request.pid, visitors, is_asked=True):
         raise Denied(f"the job cannot run on another node: {reason}")
+    check_can_restore(caller)
 
 
 async def _add(call: Invocation, registry: Registry, name: str) -> None:
     request, user = call.request, str(call.request.uid)
-    await _check_gains_nothing(call)
+    caller = request.read_caller()
+    await _check_gains_nothing(call, caller)
     jobs = [one for one in registry.now.programs.values() if (one.path, one.user) == (KEEPER, user)]
     if request.uid and len(jobs) >= MOST_JOBS:
         raise SsiError(f"you have {len(jobs)} long jobs, and a user may have no more")
@@ -74,6 +75,7 @@ async def _add(call: Invocation, registry: Registry, name: str) -> None:
         limits=tuple(read_limits(request.pid)[: 2 * resource.RLIMIT_RTTIME]),
         nice=os.getpriority(os.PRIO_PROCESS, request.pid),
         saves=True,
+        capabilities=caller.changed_capabilities,
     )
     await registry.register([program], [Slot(program=name)], None)
 

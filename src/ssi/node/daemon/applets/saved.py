@@ -14,7 +14,6 @@ import os
 import struct
 
 from ssi.common.errors import ProtocolError, SsiError, UsageError
-from ssi.node.base.caller import Caller
 from ssi.node.daemon.applets.command import AppletParser, Invocation, command, parse_pid
 from ssi.node.daemon.applets.migrate import write_obstacles
 from ssi.node.migration.checkpoint import saved as files
@@ -44,7 +43,7 @@ def _add_checkpoint_arguments(parser: AppletParser) -> None:
 )
 async def _checkpoint(call: Invocation) -> int:
     options, request, output = call.options, call.request, call.output
-    pid, caller = parse_pid(options.pid), _caller(request)
+    pid, caller = parse_pid(options.pid), request.read_caller()
     if options.check:
         found = await call.space.saves.ask(pid, caller, is_tree=options.tree)
         return await write_obstacles(output, pid, found, "be saved")
@@ -83,9 +82,9 @@ async def _restart(call: Invocation) -> int:
     source = Source(request.inbox.receive_input)
     try:
         if options.check:
-            await check_file(source, _caller(request))
+            await check_file(source, request.read_caller())
         else:
-            await call.space.restarts.restart(source, _caller(request), start)
+            await call.space.restarts.restart(source, request.read_caller(), start)
     except SsiError as error:
         await output.error(f"restart: {options.file}: {error}\n")
         if error.hint:
@@ -120,8 +119,3 @@ async def _receive_result(request: LocalRequest) -> int:
         raise ProtocolError(f"a report of {len(report)} bytes")
     failure: int = _RESULT.unpack(report)[0]
     return failure if failure == 0 or failure in errno.errorcode else errno.EIO
-
-
-def _caller(request: LocalRequest) -> Caller:
-    """Return the caller, with its credentials at the time of the request."""
-    return Caller(request.pid, (request.uid,) * 3, (request.gid,) * 3, request.groups)

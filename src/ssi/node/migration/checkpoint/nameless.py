@@ -14,6 +14,7 @@ from pathlib import Path
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Uid, read_caller
+from ssi.node.base.capabilities import Capability
 from ssi.node.migration.criu.images import edit
 from ssi.node.migration.criu.rewrite import NAME, REGULAR
 from ssi.node.migration.files import unlinked
@@ -46,7 +47,8 @@ def _is_nameless(status: os.stat_result) -> bool:
 
 def can_save(pid: int, status: os.stat_result) -> bool:
     """Return whether a deleted file is small enough, and its process's user may read it."""
-    is_own = read_caller(pid).uids[1] in {0, status.st_uid}
+    process = read_caller(pid)
+    is_own = process.uids[1] == status.st_uid or process.has(Capability.DAC_OVERRIDE)
     return _is_nameless(status) and is_own and status.st_size <= LARGEST
 
 

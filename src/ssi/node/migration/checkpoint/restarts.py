@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Processes that were saved and go on: restored as a child of `restart`, with its terminal.
 
-`restart` makes a child with the process's PID, which becomes CRIU, which becomes the process. ssid
+`restart` gets a child with the process's PID, which becomes CRIU, which becomes the process. ssid
 trusts nothing: the file must be signed, and the caller must have the rights that the file gives.
 When the process is restored and held, ssid compares its rights and files with the saved state.
 """
@@ -14,10 +14,8 @@ import dataclasses
 import enum
 import errno
 import logging
-import math
 import os
 import platform
-import resource
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
@@ -28,16 +26,14 @@ from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.exits import read_zombie
 from ssi.node.base.marks import mark_process, read_inherited
 from ssi.node.base.pids import any_pid, origin_of
-from ssi.node.base.processes import read_status
 from ssi.node.base.smallfiles import read_record
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
-from ssi.node.migration.checkpoint import nameless
+from ssi.node.migration.checkpoint import nameless, permissions
 from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.losses import is_terminal
 from ssi.node.migration.checkpoint.saved import SavedProcess, Source
-from ssi.node.migration.checkpoint.saves import has_rights
 from ssi.node.migration.criu import criu, rewrite
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict, make_criu
 from ssi.node.migration.criu.cpu import read_cpu
@@ -68,7 +64,6 @@ logger = logging.getLogger(__name__)
 READY_S = 120.0
 ENDED_S = 3.0
 AGAIN_S = 0.1
-RLIM_NLIMITS = 16
 STANDARD = 3
 
 Start = Callable[[int, str], Awaitable[int]]
@@ -103,7 +98,7 @@ class _Restart(Progress):
             return PluginAnswer(
                 Verdict.CONTINUE, await asyncio.to_thread(self._open, terminals[number])
             )
-        if question == Question.HOME and asker == self.pid and parent_of(asker) == self.caller.pid:
+        if question == Question.HOME and number == self.pid and parent_of(asker) == self.caller.pid:
             program = criu.restore(self.directory, self.pid, is_tree=self.saved.is_tree)
             return make_criu(program, self.directory)
         if question in {Question.CRIU, Question.FORKED}:
@@ -143,7 +138,8 @@ class Restarts:
     async def restart(self, source: Source, caller: Caller, start: Start) -> None:
         """Restart a saved process; raises SsiError with the reason for a failure."""
         saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
-        check_rights(saved, caller)
+        permissions.check_saved(saved, caller)
+        permissions.check_can_restore(caller)
         check_machine(saved)
         for pid in dict.fromkeys((saved.pid, *saved.threads)):
             if pid in saved.members or Path(f"/proc/{pid}").exists():
@@ -264,7 +260,7 @@ class Restarts:
             reasons = {
                 # For example by a group or a session whose leader has ended.
                 errno.EEXIST: f"PID {restart.pid} is in use on this node",
-                errno.EPERM: "the caller may get no new privileges here, which `restart` needs",
+                errno.EPERM: "/usr/lib/ssi/homecoming cannot run as root for this caller",
             }
             other = f"no process {restart.pid} can be made: {os.strerror(failure)}"
             raise CannotMove(reasons.get(failure, other), number=failure)
@@ -278,15 +274,15 @@ class Restarts:
 
     async def _check_held(self, restart: _Restart, pid: int) -> None:
         """Raise CannotMove unless the held process has only permitted rights and files."""
-        check_process(pid, restart.caller)
-        if restart.caller.uids[1]:
-            lower_limits(pid, restart.caller.pid)
+        permissions.check_restored(pid, restart.caller)
+        permissions.lower_limits(pid, restart.caller)
         if mark := read_inherited(restart.caller.pid):  # as any other child of a service
             mark_process(pid, mark)
         now = await asyncio.to_thread(Belongings.read, pid)
         found = rewrite.list_files(restart.directory, pid)
         others = {fd for fd, (_, kind) in found.items() if kind == FileType.EXTERNAL}
         restart.saved.members[pid].check_restored(now, others)
+        await permissions.check_files([restart.saved.members[pid]], restart.caller)
 
     async def _begin(self, body: Cell[Body]) -> None:
         """Reserve a foreign PID on its home before the process runs."""
@@ -309,56 +305,14 @@ async def check_file(source: Source, caller: Caller) -> None:
     """Raise SsiError if no node could restart a checkpoint; Denied if only rights are wrong."""
     saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
     try:
-        check_rights(saved, caller)
+        permissions.check_saved(saved, caller)
         await files.receive_images(source, saved, None)
         await asyncio.to_thread(belongings.find_sizes, *saved.members.values())
+        await permissions.check_files(saved.members.values(), caller)
     except CannotMove as error:
         if error.number == errno.EPERM:
             raise Denied(str(error)) from error
         raise
-
-
-def check_rights(saved: SavedProcess, caller: Caller) -> None:
-    """Raise CannotMove if `caller` may not have the user and groups of the saved process."""
-    if not caller.uids[1]:
-        return
-    user = caller.uids[1]
-    if set(saved.uids) != {user}:
-        whose = next((uid for uid in saved.uids if uid != user), 0)
-        raise CannotMove(f"the file holds a process of user {whose}, not yours", number=errno.EPERM)
-    if strangers := {*saved.gids, *saved.groups} - {caller.gids[1], *caller.groups}:
-        raise CannotMove(
-            f"the process is in group {min(strangers)}, and you are not", number=errno.EPERM
-        )
-
-
-def check_process(pid: int, caller: Caller) -> None:
-    """Raise CannotMove if a process that is held has rights that `caller` has not."""
-    if not caller.uids[1]:
-        return
-    fields = read_status(pid)
-    users = {int(word) for word in fields["Uid"]}
-    groups = {int(word) for name in ("Gid", "Groups") for word in fields[name]}
-    theirs = {caller.gids[1], *caller.groups}
-    if users != {caller.uids[1]} or not groups <= theirs or has_rights(fields):
-        raise CannotMove("the process has rights that you have not", number=errno.EPERM)
-
-
-def lower_limits(pid: int, parent: int) -> None:
-    """Lower the limits of a held process to the limits of `parent`; raises OSError."""
-    for number in range(RLIM_NLIMITS):
-        most = resource.prlimit(parent, number)[1]
-        own = resource.prlimit(pid, number)
-        lowered = tuple(min(value, most, key=_as_limit) for value in own)
-        if lowered != own:
-            resource.prlimit(pid, number, (lowered[0], lowered[1]))
-    nice = os.getpriority(os.PRIO_PROCESS, parent)
-    if os.getpriority(os.PRIO_PROCESS, pid) < nice:
-        os.setpriority(os.PRIO_PROCESS, pid, nice)
-
-
-def _as_limit(value: int) -> float:
-    return math.inf if value == resource.RLIM_INFINITY else value
 
 
 def check_machine(saved: SavedProcess) -> None:

@@ -24,6 +24,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid, Uid
+from ssi.node.base.capabilities import CapabilitySet
 from ssi.node.migration.checkpoint.nameless import NamelessFile
 from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.files.belongings import Belongings
@@ -88,6 +89,8 @@ class SavedProcess(Record):
     is_tree: bool = False
     descendants: Sequence[SavedDescendant] = ()
     nameless: Sequence[NamelessFile] = ()
+    capabilities: CapabilitySet = 0
+    """The union of the processes' permitted sets."""
 
     @property
     def members(self) -> dict[int, Belongings]:

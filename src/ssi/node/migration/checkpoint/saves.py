@@ -22,13 +22,13 @@ from ssi.common import wire
 from ssi.common.errors import Busy, ProtocolError
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Caller, Pid, read_caller
-from ssi.node.base.processes import read_status
 from ssi.node.base.smallfiles import read_bytes, write_bytes
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Request, Stream
 from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.checkpoint import nameless
 from ssi.node.migration.checkpoint.losses import find_losses, is_terminal
+from ssi.node.migration.checkpoint.permissions import check_readable, read_permitted
 from ssi.node.migration.checkpoint.saved import SavedDescendant, SavedProcess
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import PluginAnswer, Verdict
@@ -58,29 +58,6 @@ ANSWER_S = 600.0
 
 _ABOUT = "about.img"
 """The description of the process, which its node sends with the images."""
-
-_CAPABILITIES = ("CapInh", "CapPrm", "CapEff", "CapAmb")
-
-
-def check_owner(pid: int, caller: Caller) -> None:
-    """Raise CannotMove unless `caller` may read the memory of a process, as for ptrace(2).
-
-    The right to signal is not enough: a program with its owner's rights may hold secrets.
-    """
-    if not caller.uids[1]:
-        return
-    target, fields = read_caller(pid), read_status(pid)
-    users, groups = {*target.uids, int(fields["Uid"][3])}, {*target.gids, int(fields["Gid"][3])}
-    if caller.uids[0] not in users:
-        raise CannotMove("the process is not yours", number=errno.EPERM)
-    owner = Path(f"/proc/{pid}").stat().st_uid
-    if users | {owner} != {caller.uids[0]} or groups != {caller.gids[0]} or has_rights(fields):
-        raise CannotMove("the process has rights that you have not", number=errno.EPERM)
-
-
-def has_rights(fields: dict[str, list[str]]) -> bool:
-    """Return whether a process has capabilities, by its status."""
-    return any(int(fields[name][0], 16) for name in _CAPABILITIES)
 
 
 class ListSaveObstacles(ListObstacles, kind="save-obstacles"):
@@ -147,11 +124,11 @@ class Saves:
 
     async def _find(self, inside: Insiders, caller: Caller, tracer: int = 0) -> list[str]:
         """Return the obstacles of local processes; raises ProcessLookupError, or CannotMove."""
-        check_owner(inside.first, caller)
+        await check_readable(inside.first, caller)
         for pid in inside.pids[1:]:
             try:
                 with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                    check_owner(pid, caller)
+                    await check_readable(pid, caller)
             except CannotMove as error:
                 raise CannotMove(f"its descendant {pid}: {error}", number=error.number) from None
 
@@ -224,7 +201,7 @@ class Saves:
 
     async def _save(self, request: Save, call: Call) -> None:
         pid, caller = request.pid, request.caller
-        check_owner(pid, caller)
+        await check_readable(pid, caller)
         inside = Insiders(pid, is_tree=request.is_tree)
         await self._dumps.make_all_ready(inside.pids)
         if found := await self._find(inside.look_again(), caller):
@@ -295,6 +272,7 @@ class Saves:
             is_tree=dump.is_tree,
             descendants=list(map(SavedDescendant, pids[1:], others, map(read_stops, pids[1:]))),
             nameless=deleted,
+            capabilities=read_permitted(pids),
         )
 
 

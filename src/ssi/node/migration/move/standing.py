@@ -130,7 +130,7 @@ class InPlaceRestores:
     async def on_question(self, arrival: Arrival, question: Question, number: int) -> PluginAnswer:
         """Answer a ghost or stand-in that is to become the process, or has failed to."""
         stood = arrival.stood
-        if question == Question.HOME and stood:
+        if question == Question.HOME and stood and not number:  # only `restart` may name a PID
             # A restore that failed before the fork's report would leave the fork behind.
             await stood.called.wait()
             return make_criu(arrival.program, arrival.directory)

@@ -25,6 +25,7 @@ from pathlib import Path
 
 from ssi.node.base import cgroups, features, marks
 from ssi.node.base.caller import Caller, read_caller
+from ssi.node.base.capabilities import parse_capabilities
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import has_flag, is_ending, join_masks, list_pids, read_status
 from ssi.node.base.smallfiles import read_record
@@ -32,6 +33,7 @@ from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.criu.privileges import find_dropped
 from ssi.node.migration.files import kernelfiles, links, locks
 from ssi.node.migration.files.links import DELETED
 from ssi.node.migration.memory import pagers
@@ -76,17 +78,6 @@ STREAMS = f"{DIRECTORY}/.stream"
 OURS = f"/proc/{CONTROL}/"
 KNOWN = frozenset({"eventfd", "eventpoll", "inotify", "signalfd", "timerfd"})
 """Anonymous inodes that CRIU takes along."""
-
-CAPABILITIES = {
-    6: "CAP_SETGID",
-    8: "CAP_SETPCAP",
-    12: "CAP_NET_ADMIN",
-    18: "CAP_SYS_CHROOT",
-    21: "CAP_SYS_ADMIN",
-    25: "CAP_SYS_TIME",
-}
-"""CRIU fails, or kills the restored process, if any of these capabilities is missing: tried one by
-one with CRIU 4.1.1."""
 
 _CHANGED = frozenset({errno.ENOENT, errno.EBADF, errno.ENOTSOCK, errno.EOPNOTSUPP})
 """The errors if a running process closes or reuses a descriptor during its inspection."""
@@ -250,12 +241,11 @@ def check_right(pid: int, caller: Caller) -> None:
 
 
 def find_lost(pid: int) -> str:
-    """Return the capabilities that a process has dropped for good but needs as CRIU at home.
+    """Return the privileges that a process has dropped for good but needs as CRIU at home.
 
     Raises ProcessLookupError.
     """
-    bounds = join_masks(read_status(pid), "CapBnd")
-    return ", ".join(name for number, name in CAPABILITIES.items() if not bounds >> number & 1)
+    return find_dropped(parse_capabilities(read_status(pid)))
 
 
 def list_obstacles(

@@ -9,6 +9,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from ssi.node.base.caller import read_caller
+from ssi.node.base.capabilities import Capability
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
 from ssi.node.base.smallfiles import read_text
@@ -67,8 +68,13 @@ def _describe_unix(inode: int, inside: Insiders, *, to_leave: bool) -> str:
 def _describe_file(inode: int, inside: Insiders) -> str:
     """Outside a family, CRIU makes a socket's file anew: as root, wherever its name leads then."""
     name = "" if inside.is_tree else ask_unix(inode).name
-    if name and not name.startswith("@") and any(read_caller(inside.first).uids):
+    if not name or name.startswith("@"):
+        return ""
+    process = read_caller(inside.first)
+    if any(process.uids):
         return f"a Unix socket with the file {name}, and the process is not root's"
+    if not process.has(Capability.DAC_OVERRIDE):
+        return f"a Unix socket with the file {name}, and the process lacks CAP_DAC_OVERRIDE"
     return ""
 
 

@@ -51,6 +51,7 @@ async def start_program(
         gid=account.gid,
         groups=account.groups,
         nice=program.nice,
+        capabilities=program.capabilities,
     )
     limits = dict(enumerate(zip(program.limits[::2], program.limits[1::2], strict=True)))
     with null, log:

@@ -14,9 +14,10 @@ import pytest
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
-from ssi.node.base.caller import Caller
+from ssi.node.base.caller import ROOT, Caller
+from ssi.node.base.capabilities import Capability
 from ssi.node.migration.checkpoint import saved
-from ssi.node.migration.checkpoint.restarts import check_rights, lower_limits
+from ssi.node.migration.checkpoint.permissions import check_saved, lower_limits
 from ssi.node.migration.checkpoint.saved import BadFile, SavedProcess, Source
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.clocks import ClockReadings
@@ -195,7 +196,7 @@ def test_which_files_may_have_changed(tmp_path: Path, monkeypatch: pytest.Monkey
     [
         (1000, 1000, (7,), True),
         (1000, 1000, (7, 8), True),
-        (0, 0, (), True),
+        (0, 0, (), False),
         (1001, 1000, (7,), False),
         (1000, 1000, (), False),
         (1000, 7, (), False),
@@ -206,10 +207,17 @@ def test_who_may_be_what_was_saved(
 ) -> None:
     caller = Caller(1, (uid,) * 3, (gid,) * 3, groups)
     if may:
-        check_rights(SAVED, caller)
+        check_saved(SAVED, caller)
         return
     with pytest.raises(CannotMove):
-        check_rights(SAVED, caller)
+        check_saved(SAVED, caller)
+
+
+def test_a_caller_needs_the_saved_capabilities() -> None:
+    saved = dataclasses.replace(SAVED, capabilities=1 << Capability.KILL)
+    check_saved(saved, ROOT)
+    with pytest.raises(CannotMove, match="has CAP_KILL, which you lack"):
+        check_saved(saved, Caller(1, (1000,) * 3, (1000,) * 3, (7,)))
 
 
 def test_limits_are_those_of_who_restarts() -> None:
@@ -219,7 +227,7 @@ def test_limits_are_those_of_who_restarts() -> None:
         resource.prlimit(first.pid, resource.RLIMIT_CORE, (0, resource.RLIM_INFINITY))
         resource.prlimit(second.pid, resource.RLIMIT_CORE, (0, 5))
         os.setpriority(os.PRIO_PROCESS, first.pid, 5)
-        lower_limits(second.pid, first.pid)
+        lower_limits(second.pid, Caller(first.pid, (0, 0, 0), (0, 0, 0), ()))
         assert resource.prlimit(second.pid, resource.RLIMIT_NOFILE) == (150, 200)
         assert resource.prlimit(second.pid, resource.RLIMIT_CORE) == (0, 5)
         assert os.getpriority(os.PRIO_PROCESS, second.pid) == 5
