@@ -19,8 +19,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#define REQUESTS "/dev/misc/dlm_plock"
-
 /* A daemon lags if a whole batch of requests was in its queue at once, and has waited so long. */
 enum { BATCH = 32, LATE_MS = 100, MAX_PAUSE_MS = 2000 };
 enum { NS_PER_MS = 1000000 };
@@ -114,7 +112,7 @@ static struct pollfd *find_requests(struct pollfd *fds, nfds_t count)
 	static int fd = -1;
 	struct stat device, file;
 
-	if (fd < 0 && stat(REQUESTS, &device))
+	if (fd < 0 && stat(PLOCK_DEVICE, &device))
 		return NULL;
 	for (nfds_t i = 0; i < count; i++) {
 		if (fd < 0 && !fstat(fds[i].fd, &file) && file.st_rdev == device.st_rdev)

@@ -104,6 +104,24 @@ def test_waiters_of_the_kernel_outlast_the_handover(trio, path, command):
         assert takes(visitor)
 
 
+@pytest.mark.parametrize("end", ["unlock", "crash"])
+def test_a_waiter_wakes_when_a_grant_turns_its_blocker_into_a_read_lock(trio, path, end):
+    """Each grant frees the waiter before it in the queue, so the queue needs three passes."""
+    with opening(trio, path, 3, 1, 2, 1) as (holder, reader, second, third):
+        assert takes(holder, 2)
+        assert takes(second, 0)
+        assert takes(third, 1)
+        waiters = (reader, 0, 1), (second, 0, 2), (third, 1, 2)
+        for count, (waiter, start, size) in enumerate(waiters, 1):
+            waiter("in_thread", "lock_range", FD, "SETLKW", "RD", start, size)
+            wait_for_queue(trio, reader, count)
+        if end == "crash":
+            trio.crash(3)
+        else:
+            unlock(holder, 2)
+        assert [collect(waiter) for waiter, *_ in waiters] == [[None]] * 3
+
+
 def test_waiters_return_with_the_locks(trio, path):
     with opening(trio, path, 1, 1, 2) as (owner, waiter, visitor):
         assert takes(visitor, 5)
