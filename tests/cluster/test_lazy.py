@@ -160,7 +160,7 @@ KILL_SENDER = """
 migrate -w 2 "$0" >/root/refused 2>&1 &
 export SSI_PROC=local
 renice -20 $$ >/dev/null
-until [ $(grep -ls "^TracerPid:.*[1-9]" /proc/[0-9]*/status | wc -l) -gt 1 ]; do
+until [ $(grep -ls "^TracerPid:.*[1-9]" /run/ssi/proc/[0-9]*/status | wc -l) -gt 1 ]; do
     kill -0 $! || break
 done
 pkill -9 -x criu
@@ -183,7 +183,7 @@ def test_who_has_it_sent_is_killed(trio: Cluster) -> None:
                 assert trio.run(1, "where_pid", pid) == "1\n"
                 trio.run(1, "migrate", "2", pid)
             assert read_all(process) == ["wait on node2: 0 wrong"]
-    script = 'export SSI_PROC=local; grep -ls "^TracerPid:.*[1-9]" /proc/[0-9]*/status'
+    script = 'grep -ls "^TracerPid:.*[1-9]" /run/ssi/proc/[0-9]*/status'
     wait_until(lambda: trio.try_run(1, "sh", "-c", script).out == "", "nobody is traced")
 
 

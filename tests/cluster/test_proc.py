@@ -12,7 +12,7 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import CPUS, Cluster, kill_daemon
+from support.clusters import CPUS, Cluster, answers, kill_daemon, stop_daemon
 
 ALICE, BOB = 1001, 1002
 
@@ -283,6 +283,25 @@ def test_processes_end_with_their_node(trio: Cluster, alices: Target) -> None:
         )
     finally:
         trio.reset(1, 2, 3)
+
+
+@pytest.mark.slow
+def test_a_slow_node_is_waited_for(trio: Cluster) -> None:
+    """No other node has heard of the process when its node falls silent."""
+    pid = trio.run(3, "sh", "-c", "setsid sleep 7007 </dev/null >/dev/null 2>&1 & echo $!").strip()
+    local = trio.run(1, "sh", "-c", "setsid sleep 99 </dev/null >/dev/null 2>&1 & echo $!").strip()
+    with stop_daemon(trio, 3, 25) as stopped:
+        wait_until(lambda: not answers(trio, 3), "the ssid of node 3 is stopped")
+        with (
+            trio.start(1, "pgrep", "-xf", "sleep 7007") as listing,
+            trio.start(2, "cat", f"/proc/{pid}/comm") as lookup,
+        ):
+            assert trio.try_run(1, "timeout", "--foreground", "-sKILL", "1", "ps", "-e").status
+            assert local in trio.run(1, "env", "SSI_PROC=local", "pgrep", "-x", "sleep").split()
+            assert stopped.poll() is None
+            assert listing.stdout.read().split() == [pid.encode()]
+            assert lookup.stdout.read() == b"sleep\n"
+    trio.run(1, "kill", pid, local)
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ from typing import Any
 from ssi.common import wire
 from ssi.common.wire import Record
 from ssi.node.cluster.state.addresses import Addresses
+from ssi.node.cluster.state.cpus import Cpus
 from ssi.node.cluster.state.init import Init
 from ssi.node.cluster.state.keepalive import Keepalive
 from ssi.node.cluster.state.listeners import Listeners
@@ -43,6 +44,7 @@ class State(Record):
     mirror: Mirror = dataclasses.field(default_factory=Mirror)
     mounts: Mounts = dataclasses.field(default_factory=Mounts)
     timeline: Timeline = dataclasses.field(default_factory=Timeline)
+    cpus: Cpus = dataclasses.field(default_factory=Cpus)
 
     @property
     def services(self) -> Services:

@@ -241,6 +241,7 @@ class Departures:
                     ) from None
             departure.members = [departure.first, *map(self._make_member, inside.pids[1:])]
             self._locator.begin_departure(request.once, inside.pids)
+            await self._locator.notify_freeze(departure.move, inside.pids)
         await self._inspection.check_frozen(departure, inside)
 
     def _make_member(self, pid: int) -> Leaver:
@@ -264,6 +265,8 @@ class Departures:
 
     def _end(self, departure: Departure) -> None:
         del self._all[departure.move]
+        node = departure.target if departure.continues else self._locator.node
+        self._locator.notify_outcome(departure.move, node)
         self._commons.open_gates(departure.move)
         for body in departure.bodies:
             self._bodies.apply(body, on_move_end)
@@ -336,6 +339,7 @@ class Departures:
         if waiting := await self._connections.close(departure.move, departure.pids):
             reason = f"the process has not accepted {waiting} connections"
             raise CannotMove(reason, number=errno.EAGAIN)
+        await self._locator.notify_freeze(departure.move, departure.pids)
         dump.begin(connection)
         refused = asyncio.ensure_future(stream.answer())
         is_dumped = False
@@ -386,6 +390,7 @@ class Departures:
 
     async def _finish(self, departure: Departure) -> None:
         """Go on from the recorded step; a process that is not ready on its target stays here."""
+        await self._locator.notify_freeze(departure.move, departure.pids)
         await self._recovery.wait(Recovered.ALL)
         for member in departure.members:
             member.children = self._handover.list_children(departure, member)
@@ -416,6 +421,7 @@ class Departures:
     async def _answer_runs(self, request: messages.Runs, _: Call) -> None:
         departure = self._all.get(request.move)
         if departure and departure.continues:
+            self._locator.notify_outcome(departure.move, departure.target)
             for pid in departure.pids:
                 await self._locator.notify_move(pid)
             departure.reach(DepartureStage.RUNS)

@@ -88,7 +88,7 @@ NAMESPACES = (
     "uts",
 )
 
-SYSTEM = ("loadavg", "meminfo", "stat", "cpuinfo")
+SYSTEM = ("loadavg", "meminfo", "stat", "cpuinfo", "vmstat")
 """Files of the root that tell of the whole cluster."""
 
 SYSVIPC = "sysvipc"

@@ -4,10 +4,7 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import errno
 import logging
-import os
 import secrets
 import time
 from collections.abc import Collection, Mapping
@@ -16,27 +13,16 @@ from pathlib import Path
 from ssi.common.errors import ProtocolError
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import list_pids
-from ssi.node.base.surviving import surviving
 from ssi.node.cluster.ics.server import Call
 from ssi.node.process.location import Locator
-from ssi.node.services.procfs.rows import (
-    LastRows,
-    ListRows,
-    Memory,
-    ProcRow,
-    Rows,
-    boot_time,
-    mask_stat,
-)
+from ssi.node.services.procfs.movers import Movers
+from ssi.node.services.procfs.reading import ProcessFiles, Texts, make_row, read_memories
+from ssi.node.services.procfs.rows import LastRows, ListRows, Memory, ProcRow, Rows, boot_time
 
 logger = logging.getLogger(__name__)
 
 FRESH_S = 0.1
 """A request within this time of the last scan gets the same rows."""
-
-MAX_FILE = 16384
-MAX_MEMORY = 16384
-"""The most bytes reported of a command line or an environment; few people read more."""
 
 PART = 48 * 1024
 """Bytes of rows in a part, about."""
@@ -51,65 +37,24 @@ AT_ONCE = 128
 REMEMBERED = 1000
 """A reader that has missed more ends of processes gets all rows."""
 
-Texts = tuple[str, str, bytes]
-"""A process's stat, status and cgroup."""
 
-
-class _Watched:
-    """A process whose files stay open between requests, so that a reread is one system call."""
+class _Watched(ProcessFiles):
+    """A process whose files stay open between requests."""
 
     def __init__(self, pid: int) -> None:
+        super().__init__(pid)
         self.row: ProcRow | None = None
         self.changed = 0
         """The number of the change that made `row`."""
         self.seen = ("", "", b"")
-        self._pid = pid
-        self._files: list[int] = []
-
-    def read(self) -> Texts:
-        """Return the texts; after an OSError the process is gone, and `close` is due."""
-        if not self._files:
-            self._open("stat")
-            self._open("status")
-            with contextlib.suppress(FileNotFoundError):  # a kernel without cgroups
-                self._open("cgroup")
-        stat, status, *cgroup = (os.pread(fd, MAX_FILE, 0) for fd in self._files)
-        if not stat or not status:
-            raise ProcessLookupError
-        return stat.decode("latin-1"), status.decode("latin-1"), b"".join(cgroup)
-
-    def _open(self, name: str) -> None:
-        self._files.append(os.open(f"/proc/{self._pid}/{name}", os.O_RDONLY | os.O_CLOEXEC))
-
-    def close(self) -> None:
-        """Keep no file open; the next look opens them again."""
-        while self._files:
-            os.close(self._files.pop())
-
-
-def _read_some(path: Path) -> bytes:
-    """Return the first bytes of a file, none of a process without memory."""
-    try:
-        with path.open("rb") as file:
-            return file.read(MAX_MEMORY)
-    except ProcessLookupError:
-        return b""
-
-
-def _read_memories(pids: Collection[int], found: dict[int, Memory]) -> None:
-    for pid in pids:
-        directory = Path(f"/proc/{pid}")
-        with surviving("read a process's arguments", errno.ENOENT, errno.ESRCH, errno.EACCES):
-            owner = (directory / "environ").stat()
-            cmdline, environ = (_read_some(directory / name) for name in ("cmdline", "environ"))
-            found[pid] = Memory(cmdline, environ, owner.st_uid, owner.st_gid)
 
 
 class OwnProcesses:
     """Answers other nodes' requests about this node's processes."""
 
-    def __init__(self, locator: Locator) -> None:
+    def __init__(self, locator: Locator, movers: Movers) -> None:
         self._locator = locator
+        self._movers = movers
         self._life = secrets.token_hex(8)
         """Numbers of changes are of this daemon only."""
         self._number = self._finished = 0
@@ -120,16 +65,19 @@ class OwnProcesses:
         self._forgotten = 0
         """The last change that is not in `_gone` any more."""
         self._scanned = 0.0
+        self._moves: tuple[int, set[int]] = (0, set())
+        """The count of arrivals and the hidden PIDs at the last scan, which a change outdates."""
         self._lock = asyncio.Lock()
         self._reading: asyncio.Future[None] | None = None
         self._resting: asyncio.TimerHandle | None = None
 
     async def answer(self, request: ListRows, call: Call) -> LastRows:
         """Send the rows changed since the caller's last request, or all rows."""
+        movers = dict(self._movers.all)  # some may be gone after a long scan
         # The scan outlives a reader that gives up, or each reader would begin it anew.
         scan = asyncio.create_task(self.scan(request.missed, afresh=request.afresh))
         while (await asyncio.wait({scan}, timeout=ALIVE_S))[1]:
-            await call.send(Rows([]))
+            await call.send(Rows([], []))
         await scan
         since = request.since
         whole = request.life != self._life or since < self._forgotten or since > self._number
@@ -141,6 +89,9 @@ class OwnProcesses:
         ]
         gone = [pid for pid, number in self._gone.items() if number > since and not whole]
         number = self._finished
+        movers.update(self._movers.all)
+        for mover in movers.values():
+            await call.send(Rows([], [mover.report()]))
         part: list[ProcRow] = []
         size = 0
         for row in rows:
@@ -148,9 +99,11 @@ class OwnProcesses:
             size += len(row.stat) + len(row.status)
             size += 2 * (len(row.memory.cmdline) + len(row.memory.environ) + len(row.cgroup))
             if size > PART:
-                await call.send(Rows(part))
+                await call.send(Rows(part, []))
                 part, size = [], 0
-        return LastRows(part, self._life, number, whole, gone, boot_time())
+        missed = request.missed
+        missed_on = self._locator.find(missed) if self._locator.is_ghost(missed) else None
+        return LastRows(part, [], self._life, number, whole, gone, boot_time(), missed_on)
 
     def _rest(self) -> None:
         for watched in self._watched.values():
@@ -160,10 +113,13 @@ class OwnProcesses:
         """Scan the processes for changes; a recent scan will do unless it lacks `missed`."""
         async with self._lock:
             is_new = missed and missed not in self._watched and Path(f"/proc/{missed}").exists()
-            if time.monotonic() - self._scanned < FRESH_S and not (is_new or afresh):
+            hidden = self._movers.hidden
+            moves = self._movers.arrivals, hidden
+            is_recent = time.monotonic() - self._scanned < FRESH_S and moves == self._moves
+            if is_recent and not (is_new or afresh):
                 return
+            self._moves = moves
             self._number += 1
-            hidden = {*self._locator.hidden, *self._locator.restoring}
             pids = {pid for pid in list_pids() if pid >= RANGE and pid not in hidden}
             for pid in self._watched.keys() - pids:
                 self._drop(pid)
@@ -204,15 +160,15 @@ class OwnProcesses:
 
     async def _make_rows(self, changed: Mapping[int, Texts]) -> None:
         memories = await self._read_memories(changed) if changed else {}
+        hidden = self._movers.hidden  # a process may have become a ghost during the scan
         for pid, texts in changed.items():
-            stat, status, cgroup = texts
+            if pid in hidden:
+                continue
             watched = self._watched[pid]
             before = watched.row.memory if watched.row else Memory()
             terminal = self._locator.terminals.get(pid)
             try:
-                watched.row = ProcRow(
-                    pid, mask_stat(stat, terminal), status, memories.get(pid, before), cgroup
-                )
+                watched.row = make_row(pid, texts, memories.get(pid, before), terminal)
             except ProtocolError as error:
                 logger.warning("process %d: %s", pid, error)
                 continue
@@ -227,7 +183,7 @@ class OwnProcesses:
             return {}
         loop = asyncio.get_running_loop()
         found: dict[int, Memory] = {}
-        self._reading = loop.run_in_executor(None, _read_memories, list(pids), found)
+        self._reading = loop.run_in_executor(None, read_memories, list(pids), found)
         before = 0
         while (await asyncio.wait({self._reading}, timeout=SLOW_S))[1]:
             if len(found) == before:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 
 from ssi.common.errors import ProtocolError
+from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid, PidOrZero, Uid
 from ssi.node.cluster.ics.ics import Request
@@ -120,8 +121,18 @@ class ProcRow(Record):
         )
 
 
+class MovingRow(Record):
+    """The row that a process had before a move (movers.py)."""
+
+    row: ProcRow
+    node: NodeNumber
+    age_s: float
+    """How long ago the move has ended; 0 while it lasts."""
+
+
 class Rows(Record):
     rows: Sequence[ProcRow]
+    moving: Sequence[MovingRow]
 
 
 class LastRows(Rows):
@@ -133,6 +144,8 @@ class LastRows(Rows):
     """The report has all processes, and not only the changed ones."""
     gone: Sequence[Pid]
     booted: float
+    missed_on: NodeNumber | None = None
+    """Where the process `missed` of the request runs, if its ghost is on the answering node."""
 
 
 class ListRows(Request[LastRows], kind="processes"):

@@ -5,16 +5,20 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import errno
 import logging
+import math
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterator
 
 from ssi.common.errors import SsiError
 from ssi.common.nodes import find_slack
-from ssi.node.base.processes import HZ
+from ssi.node.base.processes import HZ, is_ending
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
-from ssi.node.services.procfs.rows import ListRows, ProcRow, Rows, boot_time
+from ssi.node.cluster.state.view import NodeState
+from ssi.node.services.procfs.movers import Movers
+from ssi.node.services.procfs.rows import LastRows, ListRows, ProcRow, Rows, boot_time
 
 logger = logging.getLogger(__name__)
 
@@ -22,7 +26,13 @@ FRESH_S = 0.25
 """ssid does not repeat a request within this time, except for a process that the table lacks."""
 
 SILENT_S = 2.0
-"""A listing waits so long for a node that sends nothing."""
+"""A node that sends nothing for so long keeps its old rows in the table, and counts as silent."""
+
+_HAS_PROCESSES = {NodeState.UP, NodeState.SHUTDOWN}
+"""The states of the silent nodes that a reader waits for."""
+
+Candidate = tuple[float, int, ProcRow]
+"""The last moment at which a row is known to have held, the process's node, and the row."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -32,24 +42,29 @@ class _Known:
     life: str = ""
     number: int = 0
     booted: float = 0.0
+    asked_s: float = 0.0
     rows: dict[int, ProcRow] = dataclasses.field(default_factory=dict)
+    moving: dict[int, Candidate] = dataclasses.field(default_factory=dict)
 
 
 OnChange = Callable[[Collection[int]], Awaitable[None]]
 
 
 class ForeignRows:
-    """All rows of the living nodes but this one."""
+    """All rows of the living nodes but this one, and the rows of processes that leave this node."""
 
-    def __init__(self, cluster: Cluster, ics: Ics, on_change: OnChange) -> None:
+    def __init__(self, cluster: Cluster, ics: Ics, movers: Movers, on_change: OnChange) -> None:
         self._cluster = cluster
         self._ics = ics
+        self._movers = movers
         self._on_change = on_change
         self._known: dict[int, _Known] = {}
-        self._began = self._asked = 0.0
+        self._silent: set[int] = set()
+        self._began = self._began_afresh = self._asked = 0.0
+        """When the last round of requests began, the last one with `afresh`, and the last ended."""
         self._spared: dict[int, float] = {}
         """The time until which a thread does not wait for the nodes again."""
-        self._refreshing: asyncio.Task[None] | None = None
+        self._refreshing: asyncio.Task[set[int]] | None = None
 
     @property
     def others(self) -> frozenset[int]:
@@ -57,36 +72,60 @@ class ForeignRows:
         return self._cluster.state.view.alive - {self._cluster.node}
 
     def find(self, pid: int) -> tuple[int, ProcRow] | None:
-        """Return a process's node and row; None if no other node has the process."""
-        for node in self.others:
-            if row := self._known[node].rows.get(pid) if node in self._known else None:
-                return node, row
-        return None
+        """Return a process's node and newest row; None if the table lacks the process."""
+        others = self.others
+        reports = {node: known for node, known in self._known.items() if node in others}
+        found = [
+            (known.asked_s, node, known.rows[pid])
+            for node, known in reports.items()
+            if pid in known.rows
+        ]
+        if moving := list(self._find_moving(pid, reports.values())):
+            # If all nodes were asked after a move's end, their own rows tell whether it exists.
+            oldest_s = min((self._known.get(node, _Known()).asked_s for node in others), default=0)
+            found += [one for one in moving if one[0] >= oldest_s]
+        return max(found, key=lambda one: one[0])[1:] if found else None
+
+    def _find_moving(self, pid: int, reports: Collection[_Known]) -> Iterator[Candidate]:
+        yield from (known.moving[pid] for known in reports if pid in known.moving)
+        if mover := self._movers.all.get(pid):
+            if mover.ended_s is None:
+                yield math.inf, mover.node, mover.row
+            elif mover.node in self.others:
+                yield mover.ended_s, mover.node, mover.row
 
     def list_pids(self) -> set[int]:
-        """Return the PIDs of all foreign processes."""
-        return {pid for node in self.others & self._known.keys() for pid in self._known[node].rows}
+        """Return the PIDs for which `find` may have a row."""
+        reports = (self._known[node] for node in self.others & self._known.keys())
+        return set(self._movers.all).union(*((*known.rows, *known.moving) for known in reports))
 
     def shift_of(self, node: int) -> int:
         """Return by how many ticks `node` was booted after this one; negative for before."""
-        return round((self._known[node].booted - boot_time()) * HZ)
+        return round((self._known[node].booted - boot_time()) * HZ) if node in self._known else 0
 
     async def refresh(self) -> None:
         """Update the table, and pass the changed PIDs to `on_change` before returning."""
-        if self._refreshing is None:
-            if time.monotonic() - self._asked < FRESH_S:
-                return
-            self._refreshing = self._begin_refresh(0)
-        # A cancelled caller must not cancel the request that other callers wait for.
-        await asyncio.shield(self._refreshing)
+        if self._refreshing or time.monotonic() - self._asked >= FRESH_S:
+            await self._join_round()
 
     async def refresh_since(self, moment_s: float) -> None:
         """Like `refresh`, but the table then shows all that has happened before a moment."""
-        while self._began < moment_s:
-            self._refreshing = self._refreshing or self._begin_refresh(0, afresh=True)
-            await asyncio.shield(self._refreshing)
-            await asyncio.sleep(0)  # lets _end_refresh run
+        while self._began_afresh < moment_s:
+            await self._join_round(afresh=True)
         await self.refresh()
+
+    async def refresh_all(self, acted_s: float, thread: int, *, is_new: bool = False) -> None:
+        """Like `refresh_since`, but wait until each silent node has answered or is dead.
+
+        For a listing that `is_new`, the answers of a long round that began earlier are too old.
+        Raises InterruptedError when `thread` is killed.
+        """
+        oldest_s = time.monotonic() - FRESH_S if is_new else 0.0
+        await self.refresh_since(acted_s)
+        while (awaited := self._list_awaited()) or self._began < oldest_s:
+            if awaited:
+                await _pause(thread)
+            await self._join_round()
 
     async def refresh_sparingly(self, thread: int) -> None:
         """Like `refresh`, but a thread that has waited then goes on for twice as long."""
@@ -98,53 +137,95 @@ class ForeignRows:
         self._spared = {one: until for one, until in self._spared.items() if until > now}
         self._spared[thread] = now + 2 * min(now - began, SILENT_S)
 
-    async def refresh_for(self, pid: int, thread: int) -> None:
+    async def refresh_for(self, pid: int, home: int, thread: int) -> None:
         """Like `refresh_sparingly`, but the table then has process `pid`, however young it is.
 
-        A program takes a PID file for stale if /proc lacks the PID.
+        A program takes a PID file for stale if /proc lacks the PID. So this waits for a silent
+        node that may have the process. `home` is the node that knows where the process runs.
         """
         while self._refreshing and not self.find(pid):
-            await asyncio.shield(self._refreshing)
-            await asyncio.sleep(0)  # lets _end_refresh run
+            await self._join_round()
         if self.find(pid):
             await self.refresh_sparingly(thread)
-        else:
-            self._refreshing = self._begin_refresh(pid)
-            await self.refresh()
+        while not self.find(pid):
+            if self._refreshing:
+                await self._join_round()
+                continue
+            named = await self._join_round(pid)
+            awaited = self._list_awaited()
+            if home in self._cluster.state.view.alive:
+                awaited &= {home, *named}
+            if self.find(pid) or not awaited:
+                return
+            await _pause(thread)
 
-    def _begin_refresh(self, missed: int, *, afresh: bool = False) -> asyncio.Task[None]:
-        if afresh:
-            self._began = time.monotonic()
-        task = asyncio.create_task(self._ask_all(ListRows("", 0, missed, afresh)))
-        task.add_done_callback(self._end_refresh)
-        return task
+    def _list_awaited(self) -> set[int]:
+        view = self._cluster.state.view
+        return {node for node in self._silent if view.state_of(node) in _HAS_PROCESSES}
 
-    def _end_refresh(self, _: asyncio.Task[None]) -> None:
-        self._refreshing = None
+    async def _join_round(self, missed: int = 0, *, afresh: bool = False) -> set[int]:
+        """Wait for the present round of requests, or else for a new one."""
+        if self._refreshing is None:
+            self._refreshing = asyncio.create_task(self._ask_all(ListRows("", 0, missed, afresh)))
+        # A cancelled caller must not cancel the request that other callers wait for.
+        return await asyncio.shield(self._refreshing)
 
-    async def _ask_all(self, request: ListRows) -> None:
-        changed: set[int] = set()
-        for node in self._known.keys() - self.others:
-            changed |= self._known.pop(node).rows.keys()
-        for found in await asyncio.gather(*(self._ask(node, request) for node in self.others)):
-            changed |= set(found)
-        self._asked = time.monotonic()
-        if changed:
-            await self._on_change(changed)
+    async def _ask_all(self, request: ListRows) -> set[int]:
+        """Ask all nodes; return the nodes on which their ghosts place the missed process."""
+        try:
+            began, others = time.monotonic(), list(self.others)
+            answers = await asyncio.gather(*(self._ask(node, request) for node in others))
+            # All at once: a moving process may be in one node's old rows and another's new rows.
+            changed = set(self._movers.all)
+            for node in self._known.keys() - self.others:
+                known = self._known.pop(node)
+                changed.update(known.rows, known.moving)
+            reports = {node: one for node, one in zip(others, answers, strict=True) if one}
+            for node, (parts, last) in reports.items():
+                changed |= self._enter(node, parts, last, began)
+            self._silent = set(others) - reports.keys()
+            self._began, self._asked = began, time.monotonic()
+            if request.afresh:
+                self._began_afresh = began
+            if changed:
+                await self._on_change(changed)
+            return {last.missed_on for _, last in reports.values() if last.missed_on}
+        finally:
+            self._refreshing = None
 
-    async def _ask(self, node: int, request: ListRows) -> Collection[int]:
-        """Ask one node; return the PIDs of the changed processes."""
+    async def _ask(self, node: int, request: ListRows) -> tuple[list[Rows], LastRows] | None:
         known = self._known.get(node, _Known())
         request = dataclasses.replace(request, life=known.life, since=known.number)
         silent_s = SILENT_S * find_slack(len(self.others))
         try:
-            parts, report = await self._ics.collect(node, request, Rows, silent_s)
+            return await self._ics.collect(node, request, Rows, silent_s)
         except (SsiError, TimeoutError) as error:
-            reason = str(error) or f"no answer within {silent_s:.0f} s"
-            logger.warning("node%d does not report its processes: %s", node, reason)
-            return ()
-        new = {row.pid: row for part in [*parts, report] for row in part.rows}
-        gone = known.rows.keys() - new.keys() if report.whole else set(report.gone)
-        remaining = {pid: row for pid, row in known.rows.items() if pid not in gone}
-        self._known[node] = _Known(report.life, report.number, report.booted, remaining | new)
-        return {pid for pid, row in new.items() if known.rows.get(pid) != row} | gone
+            if node not in self._silent:
+                reason = str(error) or f"no answer within {silent_s:.0f} s"
+                logger.warning("node%d does not report its processes: %s", node, reason)
+            return None
+
+    def _enter(self, node: int, parts: list[Rows], last: LastRows, asked_s: float) -> set[int]:
+        """Take a node's report; return the PIDs of the changed processes."""
+        known, now = self._known.get(node, _Known()), time.monotonic()
+        new = {row.pid: row for part in [*parts, last] for row in part.rows}
+        gone = known.rows.keys() - new.keys() if last.whole else set(last.gone)
+        rows = {pid: row for pid, row in known.rows.items() if pid not in gone} | new
+        moving = {
+            one.row.pid: (now - one.age_s, one.node, one.row)
+            for part in parts
+            for one in part.moving
+        }
+        self._known[node] = _Known(last.life, last.number, last.booted, asked_s, rows, moving)
+        changed = {pid for pid, row in new.items() if known.rows.get(pid) != row}
+        return changed.union(gone, known.moving, moving)
+
+
+async def _pause(thread: int) -> None:
+    """Wait before the next round. The kernel lets a killed reader exit only after an answer.
+
+    A handled signal does not end the wait: programs take an error for the end of the listing.
+    """
+    if thread and is_ending(thread):
+        raise InterruptedError(errno.EINTR, "the reader has been killed")
+    await asyncio.sleep(FRESH_S)

@@ -9,19 +9,23 @@ import errno
 import os
 import stat
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from pathlib import Path
+from typing import TypeVar
 
+from ssi.common.wire import Value
 from ssi.node.base import fuse
 from ssi.node.base.caller import MAX_PID
 from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
 from ssi.node.base.fusechannel import Channel, Readings, answer_by
 from ssi.node.base.pids import RANGE
-from ssi.node.base.processes import HZ
+from ssi.node.base.processes import HZ, read_status
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
+from ssi.node.migration.criu import criu
 from ssi.node.objects.ipc.tables import TABLES
 from ssi.node.objects.mount import CONTROL
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.location import Locator
 from ssi.node.services.procfs.control import Control
 from ssi.node.services.procfs.files import ask_file, ask_names
@@ -46,6 +50,8 @@ from ssi.node.services.procfs.inodes import (
     system_node,
     system_of,
 )
+from ssi.node.services.procfs.movers import Movers
+from ssi.node.services.procfs.reading import read_rows
 from ssi.node.services.procfs.rows import ProcRow, boot_time
 from ssi.node.services.procfs.system import System
 from ssi.node.services.procfs.table import ForeignRows
@@ -63,32 +69,52 @@ SLOW_S = 1.0
 PIDS = 1 << 32
 """The offset of PID 0 in a listing of the root. The system's entries come before."""
 
+MOVE_S = 30.0
+"""How long a read waits for a moving process to run on its target."""
+RETRY_S = 0.05
 
-async def _wants_local(request: FuseRequest) -> bool:
-    """Return whether the caller has opted out."""
+T = TypeVar("T")
+
+
+async def _read_environment(request: FuseRequest) -> list[bytes]:
+    """Return the caller's environment; nothing if it cannot be read, for any reason."""
     if not request.pid:
-        return False
+        return []
     # Another thread of the caller may keep the memory locked while the root is blocked.
     environ = Path(f"/proc/{request.pid}/environ")
     reading = asyncio.get_running_loop().run_in_executor(None, environ.read_bytes)
-    # A caller whose environment cannot be read, for any reason, gets the default.
     with contextlib.suppress(OSError, TimeoutError):
         async with asyncio.timeout(SLOW_S):
-            return OPT_OUT in (await reading).split(b"\0")
-    return False
+            return (await reading).split(b"\0")
+    return []
+
+
+async def _wants_local(request: FuseRequest) -> bool:
+    """Return whether the caller has opted out."""
+    return OPT_OUT in await _read_environment(request)
+
+
+class Parts(Value):
+    """The sources of /proc's contents."""
+
+    cluster: Cluster
+    ics: Ics
+    locator: Locator
+    movers: Movers
+    system: System
+    control: Control
 
 
 class ProcTree:
     """Answers the kernel's requests."""
 
-    def __init__(
-        self, cluster: Cluster, ics: Ics, locator: Locator, control: Control, channel: Channel
-    ) -> None:
-        self._ics = ics
-        self._table = ForeignRows(cluster, ics, self._tell)
-        self._system = System(self._table, ics)
-        self._locator = locator
-        self._control = control
+    def __init__(self, parts: Parts, channel: Channel) -> None:
+        self._ics = parts.ics
+        self._table = ForeignRows(parts.cluster, parts.ics, parts.movers, self._on_rows)
+        self._system = parts.system
+        self._locator = parts.locator
+        self._movers = parts.movers
+        self._control = parts.control
         self._channel = channel
         self._restarted = channel.restarted
         """Whether the kernel may have cached an earlier ssid's answers."""
@@ -125,29 +151,62 @@ class ProcTree:
         return await self._readings.read(request, lambda: self._read(request))
 
     async def _read_link(self, request: FuseRequest) -> bytes:
-        place, node, _ = self._find(request.node)
+        place, _, _ = await self._find(request.node)
         if place.name in {GOTO, CANTMOVE}:
             return link_of(place, request.pid)
-        return await ask_file(self._ics, node, place, request.uid)
+        return await self._ask(ask_file, place, request)
 
     async def _open(self, request: FuseRequest) -> bytes:
-        local = request.node == fuse.ROOT and await _wants_local(request)
-        return fuse.pack_open(LOCAL if local else CLUSTER)
+        if request.node == fuse.ROOT:
+            if await _wants_local(request):
+                return fuse.pack_open(LOCAL)
+            # A wait for a silent node belongs here: during READDIR the kernel locks the directory,
+            # and each move needs that lock.
+            await self._table.refresh_all(self._locator.acted_s, request.pid, is_new=True)
+        return fuse.pack_open(CLUSTER)
 
     # -- processes -------------------------------------------------------------------------------
 
     def _is_local(self, pid: int) -> bool:
-        if pid in self._locator.restoring:
-            return True
-        return pid not in self._locator.hidden and Path(f"/proc/{pid}").exists()
+        return not self._movers.hides(pid) and Path(f"/proc/{pid}").exists()
 
-    def _find(self, number: int) -> tuple[ProcPath, int, ProcRow]:
+    async def _is_insider(self, request: FuseRequest) -> bool:
+        """Return whether the caller is a moving process or CRIU, which need the kernel's view."""
+        with contextlib.suppress(ProcessLookupError):
+            if int(read_status(request.pid)["Tgid"][0]) in self._movers.in_transit:
+                return True
+        mark = f"{criu.VARIABLE}=".encode()
+        return any(entry.startswith(mark) for entry in await _read_environment(request))
+
+    async def _find(self, number: int) -> tuple[ProcPath, int, ProcRow]:
         """Return the place with this number, and the node and row of its process."""
         place = place_of(number)
         found = self._table.find(place.pid) if place else None
+        if place and not found and self._is_local(place.pid):  # it has arrived since the lookup
+            rows = await read_rows([place.pid], self._locator.terminals)
+            found = (self._locator.node, rows[0]) if rows else None
         if place is None or found is None:
             raise ProcessLookupError(errno.ESRCH, "the process has ended")
         return place, *found
+
+    async def _ask(
+        self,
+        ask: Callable[[Ics, int, ProcPath, int], Awaitable[T]],
+        place: ProcPath,
+        request: FuseRequest,
+    ) -> T:
+        """Ask the process's node about `place`, and follow the process if it moves."""
+        deadline = time.monotonic() + MOVE_S
+        while time.monotonic() < deadline:
+            _, node, _ = await self._find(place.node)
+            try:
+                return await ask(self._ics, node, place, request.uid)
+            except OSError as error:
+                if error.errno != errno.EREMCHG:
+                    raise
+            await asyncio.sleep(RETRY_S)
+            await self._table.refresh_since(time.monotonic())
+        raise OSError(errno.ETIMEDOUT, "the process is still moving")
 
     def _render(self, place: ProcPath, node: int, row: ProcRow) -> bytes:
         """Return a file of TABLE; the kernel may cache it from now on."""
@@ -155,7 +214,11 @@ class ProcTree:
         self._sizes[place] = len(data)
         return data
 
-    async def _tell(self, changed: Collection[int]) -> None:
+    async def _on_rows(self, changed: Collection[int]) -> None:
+        await self.update_cache(changed)
+        self._restarted = False  # the first rows are those of all processes
+
+    async def update_cache(self, changed: Collection[int]) -> None:
         """Invalidate or update the kernel's cache of the changed processes."""
         notices = []
         for pid in changed:
@@ -170,10 +233,12 @@ class ProcTree:
                 else:
                     notices.append(fuse.pack_inval(place.node))
                     self._sizes.pop(place, None)
-        self._restarted = False
         await self._channel.notify(notices)
 
     # -- attributes ------------------------------------------------------------------------------
+
+    def _choose_timeout(self, pid: int) -> float:
+        return 0.0 if pid in self._movers.in_transit else SHORT_S
 
     def _local(self, name: str, name_s: float) -> FuseEntry:
         if is_number(name):
@@ -192,7 +257,7 @@ class ProcTree:
         size, flags = 0, fuse.UNSIZED if stat.S_ISREG(place.mode) else 0
         name_s, attributes_s = LONG_S if place.number < 0 else 0.0, 0.0
         if not place.name:
-            name_s = attributes_s = SHORT_S
+            name_s = attributes_s = self._choose_timeout(place.pid)
         elif place.is_tabled:
             size, flags, attributes_s = len(self._render(place, node, row)), 0, LONG_S
         attributes = Attributes(
@@ -217,13 +282,13 @@ class ProcTree:
                 raise FileNotFoundError(errno.ENOENT, name)
             number = system_node(f"{SYSVIPC}/{name}")
             return FuseEntry(Attributes(number, FILES, flags=fuse.UNSIZED))
-        directory, node, row = self._find(request.node)
+        directory, node, row = await self._find(request.node)
         place = directory.child(name)
         if place.number >= 0 and not place.below:
             # Only the process's node knows which descriptors, threads and namespaces exist.
             above = ProcPath(place.pid, place.name)
             last = place.path.rpartition("/")[2]
-            if last not in await ask_names(self._ics, node, above, request.uid):
+            if last not in await self._ask(ask_names, above, request):
                 raise FileNotFoundError(errno.ENOENT, name)
         return self._foreign(place, node, row)
 
@@ -236,15 +301,24 @@ class ProcTree:
             return FuseEntry(Attributes(system_node(name), FILES, flags=fuse.UNSIZED))
         if not is_number(name):
             return self._local(name, LONG_S)
-        pid = int(name)
-        if self._is_local(pid):
-            return self._local(name, 0.0 if pid in self._locator.restoring else SHORT_S)
-        if RANGE <= pid <= MAX_PID:
-            await self._table.refresh_for(pid, request.pid)
-            found = self._table.find(pid)
+        return await self._look_up_process(request, int(name))
+
+    async def _look_up_process(self, request: FuseRequest, pid: int) -> FuseEntry:
+        name = str(pid)
+        if pid in self._movers.in_transit and await self._is_insider(request):
+            return self._local(name, 0.0)
+        if not self._is_local(pid) and RANGE <= pid <= MAX_PID:
             # While a body is starting, /proc shows its ghost.
-            if found or self._locator.is_ghost(pid):
-                return self._foreign(ProcPath(pid), *found) if found else self._local(name, 0.0)
+            is_starting = Transit.STARTING in self._locator.transit_of(pid)
+            home = self._locator.node if is_starting else self._locator.find(pid)
+            await self._table.refresh_for(pid, home, request.pid)
+        if self._is_local(pid):
+            return self._local(name, self._choose_timeout(pid))
+        if found := self._table.find(pid):
+            return self._foreign(ProcPath(pid), *found)
+        # A process that is restored from a checkpoint has no row on another node.
+        if self._locator.is_ghost(pid) or pid in self._movers.arriving:
+            return self._local(name, 0.0)
         raise FileNotFoundError(errno.ENOENT, name)
 
     async def _stat(self, request: FuseRequest) -> bytes:
@@ -255,10 +329,10 @@ class ProcTree:
             return fuse.pack_attributes(
                 Attributes(request.node, mode, mtime_ns=time.time_ns()), 0.0
             )
-        place, node, row = self._find(request.node)
+        place, node, row = await self._find(request.node)
         if not place.name:
             await self._table.refresh_sparingly(request.pid)
-            place, node, row = self._find(request.node)
+            place, node, row = await self._find(request.node)
         entry = self._foreign(place, node, row)
         return fuse.pack_attributes(entry.attributes, entry.attributes_s)
 
@@ -267,21 +341,21 @@ class ProcTree:
     async def _read(self, request: FuseRequest) -> bytes:
         if name := system_of(request.node):
             return await self._system.read(name)
-        place, node, row = self._find(request.node)
+        place, node, row = await self._find(request.node)
         if place.is_tabled:
             return self._render(place, node, row)
-        return await ask_file(self._ics, node, place, request.uid)
+        return await self._ask(ask_file, place, request)
 
     async def _list(self, request: FuseRequest) -> bytes:
         handle, offset, size = request.reading
         if request.node == fuse.ROOT:
             if offset == 0 and handle == CLUSTER:
-                await self._table.refresh_since(self._locator.acted_s)
+                await self._table.refresh_all(self._locator.acted_s, request.pid)
             return fuse.fill(self._list_root(offset, local=handle == LOCAL), size)
         if system_of(request.node) == SYSVIPC:
             tables = [(name.partition("/")[2], FILES) for name in TABLES]
             return fuse.pack_listing(tables, request)
-        place, node, _ = self._find(request.node)
+        place, _, _ = await self._find(request.node)
         if not place.name:
             names = [(name, mode) for name, mode in NAMES.items() if _exists(name)]
         elif place.name == "task" and place.number >= 0:
@@ -291,7 +365,7 @@ class ProcTree:
                 if name not in {"fd", "fdinfo", "ns", "task", "where", GOTO, CANTMOVE}
             ]
         else:
-            found = await ask_names(self._ics, node, place, request.uid)
+            found = await self._ask(ask_names, place, request)
             mode = {"task": DIRECTORY, "fdinfo": FILES}.get(place.name, LINK)
             names = [(name, mode) for name in found if name.isdigit() or name in NAMESPACES]
         return fuse.pack_listing(names, request)
@@ -306,14 +380,13 @@ class ProcTree:
                 continue
             with contextlib.suppress(FileNotFoundError):
                 yield fuse.pack_listed(name, number, self._local(name, LONG_S))
-        arriving = self._locator.restoring
-        hidden = set(self._locator.hidden).difference(arriving)
-        here = {int(name) for name in names if name.isdigit()} - hidden
-        for pid in sorted(here if local else here | self._table.list_pids()):
+        here = {int(name) for name in names if name.isdigit()} - self._movers.hidden
+        reported = self._movers.frozen if local else self._table.list_pids()
+        for pid in sorted(here | reported):
             if PIDS + pid < offset:
                 continue
             if pid in here:
-                entry = self._local(str(pid), 0.0 if pid in arriving else SHORT_S)
+                entry = self._local(str(pid), self._choose_timeout(pid))
             elif found := self._table.find(pid):
                 entry = self._foreign(ProcPath(pid), *found)
             else:

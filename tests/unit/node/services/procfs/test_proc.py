@@ -11,10 +11,9 @@ import stat
 import struct
 import subprocess
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -36,6 +35,7 @@ from ssi.node.services.procfs.inodes import (
     system_node,
     system_of,
 )
+from ssi.node.services.procfs.movers import Movers
 from ssi.node.services.procfs.own import OwnProcesses
 from ssi.node.services.procfs.rows import (
     LastRows,
@@ -48,14 +48,15 @@ from ssi.node.services.procfs.rows import (
 )
 from ssi.node.services.procfs.stock import StockTree
 from ssi.node.services.procfs.system import (
+    CHECKS,
     merge_cpuinfo,
     merge_loadavg,
     merge_meminfo,
-    merge_stat,
     shorten_cpuinfo,
 )
-from ssi.node.services.procfs.tree import ProcTree
+from ssi.node.services.procfs.tree import Parts, ProcTree
 from support.children import running
+from support.procfs import make_locator
 
 STAT = (
     "98310 (a ) (b) S 98309 98310 98310 1025 98310 4194560 183 0 30 0 7 5 0 0 20 0 1 0 269 "
@@ -232,25 +233,16 @@ def test_loads_are_added() -> None:
     assert merge_loadavg(texts, texts[1]) == "1.50 1.25 1.10 3/110 40000\n"
 
 
-def test_cpus_are_numbered_on() -> None:
-    first = "cpu  1 2 3\ncpu0 1 2 3\nintr 5 0\nctxt 7\nbtime 100\nprocesses 4\n"
-    second = (
-        "cpu  10 20 30 1\ncpu0 4 10 10\ncpu1 6 10 20\nintr 6 0\nctxt 3\nbtime 200\nprocesses 5\n"
-    )
-    assert merge_stat([first, second], second) == (
-        "cpu  11 22 33 1\ncpu0 1 2 3\ncpu1 4 10 10\ncpu2 6 10 20\n"
-        "intr 6 0\nctxt 10\nbtime 200\nprocesses 9\n"
-    )
-
-
 def test_what_cpus_are_is_numbered_alike() -> None:
     text = "processor\t: 0\nmodel name\t: UML\n\n"
     large = "".join(f"processor\t: {n}\nflags\t: {'x' * 9000}\n\n" for n in range(2))
-    merged = merge_cpuinfo([text, shorten_cpuinfo(large), text], text)
+    merged = merge_cpuinfo(
+        {1: text, 2: shorten_cpuinfo(large), 4: text}, {1: [0], 2: [2, 3], 4: [1]}
+    )
     assert re.findall(r"^processor\t: (\d)$", merged, re.MULTILINE) == ["0", "1", "2", "3"]
     assert merged.count("model name\t: UML") == 2
     assert len(merged) < len(large)
-    assert merge_cpuinfo([shorten_cpuinfo(text)], text) == text
+    assert merge_cpuinfo({1: shorten_cpuinfo(text)}, {1: [0]}) == text
 
 
 def test_memory_is_added() -> None:
@@ -264,17 +256,17 @@ def test_memory_is_added() -> None:
 
 
 @pytest.mark.parametrize(
-    ("merge", "text"),
+    ("name", "text"),
     [
-        (merge_loadavg, "much"),
-        (merge_stat, "cpu  x"),
-        (merge_meminfo, "MemTotal: some kB"),
-        (merge_cpuinfo, "none"),
+        ("loadavg", "much"),
+        ("stat", "cpu  x"),
+        ("meminfo", "MemTotal: some kB"),
+        ("cpuinfo", "none"),
     ],
 )
-def test_nonsense_is_not_added(merge: Callable[[Sequence[str], str], str], text: str) -> None:
+def test_nonsense_is_not_added(name: str, text: str) -> None:
     with pytest.raises(ProtocolError):
-        merge([text], text)
+        CHECKS[name](text)
 
 
 # -- a node's reports ----------------------------------------------------------------------------
@@ -294,8 +286,8 @@ class Told(Call):
 
 
 def own_with(*, hidden: set[int], terminals: dict[int, int]) -> OwnProcesses:
-    places = SimpleNamespace(hidden=hidden, restoring=set(), terminals=terminals)
-    return OwnProcesses(cast("Any", places))
+    locator = make_locator(hidden=hidden, terminals=terminals)
+    return OwnProcesses(locator, Movers(locator))
 
 
 async def ask(
@@ -333,7 +325,7 @@ def test_a_scan_between_the_parts_hides_no_change(monkeypatch: pytest.MonkeyPatc
 @pytest.mark.parametrize("kind", [ProcTree, StockTree])
 @pytest.mark.parametrize("name", ["²", "01", "0" + "9" * 30])
 def test_other_digits_name_no_process(kind: type[ProcTree], name: str) -> None:
-    tree = kind(Mock(), Mock(), Mock(), Mock(), Mock())
+    tree = kind(Mock(), Mock())
     with pytest.raises(FileNotFoundError):
         asyncio.run(
             tree.answer(fuse.FuseRequest(1, fuse.Op.LOOKUP, fuse.ROOT, 0, 0, name.encode()))
@@ -348,15 +340,16 @@ def test_a_silent_node_leaves_a_slow_reader_most_of_its_time(monkeypatch, op) ->
 
     async def collect(node, *_):
         if node == 2:
-            return [], LastRows(clock.rows, "life", 1, whole=True, gone=[], booted=0.0)
+            return [], LastRows(clock.rows, [], "life", 1, whole=True, gone=[], booted=0.0)
         clock.now_s += table.SILENT_S
         clock.waited_s += table.SILENT_S
         raise TimeoutError
 
     async def read() -> None:
         cluster = Mock(node=1, state=Mock(view=Mock(alive=frozenset({1, 2, 3}))))
-        locator = Mock(restoring=(), hidden=[ROW.pid], is_ghost=lambda _: False)
-        tree = ProcTree(cluster, Mock(collect=collect), locator, Mock(), Mock(notify=AsyncMock()))
+        locator = make_locator(hidden={ROW.pid})
+        parts = Parts(cluster, Mock(collect=collect), locator, Movers(locator), Mock(), Mock())
+        tree = ProcTree(parts, Mock(notify=AsyncMock()))
 
         async def look(op, thread):
             clock.now_s += 1 / 3
@@ -404,8 +397,8 @@ def test_changes_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_command_line_is_read_later_if_some_memory_was_held(monkeypatch):
     monkeypatch.setattr(own, "RANGE", 2)
     monkeypatch.setattr(own, "FRESH_S", 0.0)
-    released, read = threading.Event(), own._read_memories
-    monkeypatch.setattr(own, "_read_memories", lambda *args: released.wait(30) and read(*args))
+    released, read = threading.Event(), own.read_memories
+    monkeypatch.setattr(own, "read_memories", lambda *args: released.wait(30) and read(*args))
 
     async def scan(pid):
         asked = own_with(hidden=set(), terminals={})

@@ -4,12 +4,14 @@
 import asyncio
 import subprocess
 import time
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock
 
 import pytest
 
-from ssi.node.services.procfs import own
+from ssi.node.services.procfs import own, reading
+from ssi.node.services.procfs.movers import Movers
 from ssi.node.services.procfs.rows import ListRows
+from support.procfs import make_locator
 
 
 @pytest.fixture
@@ -27,8 +29,9 @@ def test_a_scan_that_outlasts_the_timeout_keeps_its_work(monkeypatch, caplog, ch
 
     monkeypatch.setattr(own, "RANGE", 0)
     monkeypatch.setattr(own, "list_pids", lambda: [child.pid for child in children])
-    monkeypatch.setattr(own, "_read_some", read_slowly)
-    asked, call = own.OwnProcesses(Mock(hidden=(), restoring=(), terminals={})), AsyncMock()
+    monkeypatch.setattr(reading, "_read_some", read_slowly)
+    locator = make_locator()
+    asked, call = own.OwnProcesses(locator, Movers(locator)), AsyncMock()
     report = asyncio.run(asked.answer(ListRows("", 0, 0), call))
     asked._rest()
     assert report.rows[-1].memory.cmdline == b"words"
