@@ -24,6 +24,7 @@
  * - Calls in which a thread waits are begun anew, and end when they would have ended (waits.h).
  * - A process that is about to stop keeps its other pending signals (stops.h).
  * - The threads of a dumped process do CRIU's work at CRIU's priority (priorities.h).
+ * - Sockets have their owners from the start (owners.h), and zombies their IDs and statuses (zombies.h).
  * - The numbers of timers begin with 0, also for a process that comes home.
  * - This library also replaces libraries that CRIU has no use for here
  *   (src/ssi/host/build/compiled.py): these and their dependencies would take most of CRIU's start
@@ -65,6 +66,7 @@
 
 #include "client.h"
 #include "kernelfiles.h"
+#include "owners.h"
 #include "pages.h"
 #include "places.h"
 #include "priorities.h"
@@ -75,6 +77,8 @@
 #include "unlinked.h"
 #include "cuts.h"
 #include "waits.h"
+#include "zombies.h"
+#include "../lib/clocks.h"
 #include "../lib/ghostly.h"
 
 #define KNOWN "/run/criu.kdat"
@@ -413,7 +417,9 @@ static long change_roles(void)
 	int status = 0;
 	char byte = 0;
 
-	if (!find_missing() || !make_placeholders() || pipe2(told, O_CLOEXEC))
+	/* The ghost may have had clocks of its own. */
+	if (enter_cluster_clocks() || !load_owners() || !load_zombies() || !find_missing() || !make_placeholders() ||
+	    pipe2(told, O_CLOEXEC))
 		return -1;
 	sigemptyset(&child);
 	sigaddset(&child, SIGCHLD);
@@ -614,6 +620,8 @@ static bool has_gone_back(pid_t pid)
 int kill(pid_t pid, int number)
 {
 	FIND_NEXT(kill);
+	if (pid == getpid())
+		end_if_zombie();
 	if (is_criu && number == SIGKILL && is_place(pid) && has_gone_back(pid))
 		return 0;
 	return next(pid, number);
@@ -739,7 +747,7 @@ int getsockopt(int fd, int level, int option, void *value, socklen_t *size)
 }
 
 /* The firewall asks who has opened a socket (src/ssi/node/base/firewall.py), and a restored process must
- * not get a socket that root has opened. The socket's owner does not change. */
+ * not get a socket that root has opened. The socket's owner is set later. */
 int socket(int family, int type, int protocol)
 {
 	enum { NOBODY = 65534 };
@@ -771,7 +779,9 @@ int bind(int fd, const struct sockaddr *address, socklen_t size)
 		(void)setsockopt(fd, IPPROTO_IP, IP_TRANSPARENT, &on, sizeof(on));
 	else if (is_restored && address->sa_family == AF_INET6)
 		(void)setsockopt(fd, IPPROTO_IPV6, IPV6_TRANSPARENT, &on, sizeof(on));
-	return next(fd, address, size);
+	else
+		return next(fd, address, size);
+	return give_to_owner(fd, address) ? next(fd, address, size) : -1;
 }
 
 /* -- pages ------------------------------------------------------------------------------------ */

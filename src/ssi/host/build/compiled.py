@@ -121,7 +121,7 @@ PRODUCTS = (
         f"{CRIU}.preload.so",
         _list_c(
             "criu/preload criu/libnet criu/places criu/priorities criu/unlinked criu/waits "
-            "criu/cuts criu/stops criu/tree criu/kernelfiles " + _TRACER
+            "criu/cuts criu/kernelfiles criu/owners criu/stops criu/tree criu/zombies " + _TRACER
         ),
         SHARED,
     ),

@@ -1,0 +1,18 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+/*
+ * The zombies of a restored process tree (src/ssi/node/migration/criu/unsaved.py). CRIU would end
+ * them as root's processes, and with only seven bits of their exit codes.
+ */
+#ifndef SSI_ZOMBIES_H
+#define SSI_ZOMBIES_H
+
+#include <stdbool.h>
+
+#pragma GCC visibility push(hidden)
+/* Reads the zombies beside the images; false if memory is short. */
+bool load_zombies(void);
+/* Ends the caller with its original IDs and status, if the caller is to be a zombie. */
+void end_if_zombie(void);
+#pragma GCC visibility pop
+
+#endif
