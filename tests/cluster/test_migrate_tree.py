@@ -241,10 +241,15 @@ def test_a_restart_makes_no_socket_in_a_directory_of_root(trio):
     assert desk.run(2, "ls roots") == ""
 
 
-def test_a_member_that_has_moved_alone_is_named(trio):
+def test_a_member_with_other_clocks_is_named(trio):
     job = Job(trio, 2, f"sleep 1000 & echo $! >child; {AWAIT}; kill $!")
     child = job.run(1, "cat child").strip()
-    job.run(1, f"migrate 3 {child} && migrate 2 {child}")
+    away_and_back = f"migrate 3 {child} && migrate 2 {child}"
+    job.run(1, f"{away_and_back} && checkpoint --tree -k {job.pid} saved")
+    # A restarted tree has its own clocks, and a member that moves alone gets a copy of them.
+    job.detach(2, "restart saved", "errors")
+    trio.node(2).wait_until("grep", "-qx", "sleep", f"/proc/{child}/comm")
+    job.run(1, away_and_back)
     refusal = job.try_run(1, f"checkpoint --tree -k {job.pid} saved").err
     assert f"{child}: the process has other clocks" in refusal
     job.finish(1)

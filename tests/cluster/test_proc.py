@@ -133,21 +133,10 @@ def test_start_times_before_the_readers_boot(trio: Cluster, alices: Target) -> N
     trio.crash(2)
     trio.boot(2)
     trio.reset(1, 2, 3)
-
-    def seconds_of(node: int, *words: str) -> int:
-        return int(trio.run(node, "date", "+%s", "-d", trio.run(node, *words).strip()))
-
     began = "ps", "-o", "lstart=", "-p", str(alices.pid)
-
-    def agree() -> bool:
-        booted = int(trio.run(2, "awk", "/^btime/ { print $2 }", "/proc/stat"))
-        true = seconds_of(3, *began)
-        assert booted - true > 1
-        found = int(trio.run(2, "stat", "-c", "%Y", f"/proc/{alices.pid}"))
-        return abs(found - true) <= 1 and abs(seconds_of(2, *began) - booted) <= 1
-
-    # The clock of a node that has just been booted may be set once more.
-    wait_until(agree, "the same start everywhere")
+    first, second = (int(trio.run(n, "date", "+%s", "-d", trio.run(n, *began))) for n in (2, 3))
+    found = int(trio.run(2, "stat", "-c", "%Y", f"/proc/{alices.pid}"))
+    assert max(first, second, found) - min(first, second, found) <= 1
 
 
 def test_start_times_are_true(trio: Cluster, alices: Target) -> None:

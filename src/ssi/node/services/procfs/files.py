@@ -16,6 +16,8 @@ from ssi.node.base.caller import MAX_PID, Uid
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.services.procfs.inodes import ProcPath, place_of
+from ssi.node.services.procfs.reading import read_origin
+from ssi.node.services.procfs.rows import set_origin, set_parent
 
 TIMEOUT_S = 5.0
 MAX_FILE = 4 << 20
@@ -56,7 +58,15 @@ def read_file(place: ProcPath, uid: int) -> bytes:
     if kind == stat.S_IFDIR:
         return "\n".join(os.listdir(path)).encode(errors="surrogateescape")
     with Path(path).open("rb") as file:
-        return file.read(MAX_FILE)
+        data = file.read(MAX_FILE)
+    return _as_userland(place, data) if place.below in {"stat", "status"} else data
+
+
+def _as_userland(place: ProcPath, data: bytes) -> bytes:
+    """Return a thread's stat or status with the parent and the start that the userland sees."""
+    text, (parent, start) = data.decode("latin-1"), read_origin(place.number)
+    text = set_origin(text, parent, start) if place.below == "stat" else set_parent(text, parent)
+    return text.encode("latin-1")
 
 
 async def answer_file(request: ReadFile, call: Call) -> int:

@@ -17,7 +17,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.process.location import Locator
 from ssi.node.services.procfs.movers import Movers
 from ssi.node.services.procfs.reading import ProcessFiles, Texts, make_row, read_memories
-from ssi.node.services.procfs.rows import LastRows, ListRows, Memory, ProcRow, Rows, boot_time
+from ssi.node.services.procfs.rows import LastRows, ListRows, Memory, ProcRow, Rows
 
 logger = logging.getLogger(__name__)
 
@@ -103,7 +103,7 @@ class OwnProcesses:
                 part, size = [], 0
         missed = request.missed
         missed_on = self._locator.find(missed) if self._locator.is_ghost(missed) else None
-        return LastRows(part, [], self._life, number, whole, gone, boot_time(), missed_on)
+        return LastRows(part, [], self._life, number, whole, gone, missed_on)
 
     def _rest(self) -> None:
         for watched in self._watched.values():
@@ -169,6 +169,8 @@ class OwnProcesses:
             terminal = self._locator.terminals.get(pid)
             try:
                 watched.row = make_row(pid, texts, memories.get(pid, before), terminal)
+            except (FileNotFoundError, ProcessLookupError):
+                continue
             except ProtocolError as error:
                 logger.warning("process %d: %s", pid, error)
                 continue

@@ -11,9 +11,11 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from ssi.common.errors import ProtocolError
+from ssi.node.base.shown import TICK_NS, read_shown
 from ssi.node.base.surviving import surviving
+from ssi.node.base.timens import read_cluster_offsets
 from ssi.node.base.waiting import wait_at_most
-from ssi.node.services.procfs.rows import Memory, ProcRow, mask_stat
+from ssi.node.services.procfs.rows import Memory, ProcRow, mask_stat, set_origin, set_parent
 
 MAX_FILE = 16384
 MAX_MEMORY = 16384
@@ -73,10 +75,18 @@ def read_memories(pids: Collection[int], found: dict[int, Memory]) -> None:
             found[pid] = Memory(cmdline, environ, owner.st_uid, owner.st_gid)
 
 
+def read_origin(thread: int) -> tuple[int, int]:
+    """Return the parent and the start time in ticks that the userland sees; raises OSError."""
+    start_ns, parent = read_shown(thread)
+    return parent, max(0, start_ns + read_cluster_offsets().boottime) // TICK_NS
+
+
 def make_row(pid: int, texts: Texts, memory: Memory, terminal: int | None) -> ProcRow:
-    """Return a process's row; raises ProtocolError."""
+    """Return a process's row; raises ProtocolError, and OSError if the process is gone."""
     stat, status, cgroup = texts
-    return ProcRow(pid, mask_stat(stat, terminal), status, memory, cgroup)
+    parent, start = read_origin(pid)
+    stat = set_origin(mask_stat(stat, terminal), parent, start)
+    return ProcRow(pid, stat, set_parent(status, parent), memory, cgroup)
 
 
 async def read_rows(pids: Collection[int], terminals: Mapping[int, int]) -> list[ProcRow]:

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-import time
+import re
 from collections.abc import Sequence
 
 from ssi.common.errors import ProtocolError
@@ -15,7 +15,7 @@ from ssi.node.cluster.ics.ics import Request
 PAGE_KIB = 4
 
 # Fields of stat, counted as in proc(5).
-TERMINAL, START = 7, 22
+PARENT, TERMINAL, START = 4, 7, 22
 _FIRST, _LAST = 3, 52
 SECRETS = (26, 27, 28, 29, 30, 35, 45, 46, 47, 48, 49, 50, 51)
 """Addresses and the like, which the kernel shows to the owner only."""
@@ -40,9 +40,16 @@ def mask_stat(stat: str, terminal: int | None = None) -> str:
     return f"{head} {' '.join(fields)}\n"
 
 
-def boot_time() -> float:
-    """Return when this node was booted, as a Unix time."""
-    return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+def set_origin(stat: str, parent: int, start: int) -> str:
+    """Return `stat` with this parent and this start time."""
+    head, fields = split_stat(stat)
+    fields[PARENT - _FIRST], fields[START - _FIRST] = str(parent), str(start)
+    return f"{head} {' '.join(fields)}\n"
+
+
+def set_parent(status: str, parent: int) -> str:
+    """Return `status` with this parent."""
+    return re.sub(r"\nPPid:\t\d+", f"\nPPid:\t{parent}", status, count=1)
 
 
 class Memory(Record):
@@ -73,18 +80,14 @@ class ProcRow(Record):
 
     @property
     def start(self) -> int:
-        """The process's start time, in ticks since its node was booted."""
+        """The process's start time, in ticks since the cluster's boot."""
         return int(split_stat(self.stat)[1][START - _FIRST])
 
-    def render(self, name: str, node: int, shift: int) -> bytes:
-        """Return the content of a file of places.TABLE.
-
-        `node` is the process's node. Adding `shift` converts ticks since that node's boot to ticks
-        since the boot of the reader's node.
-        """
+    def render(self, name: str, node: int) -> bytes:
+        """Return the content of a file of places.TABLE; `node` is the process's node."""
         match name:
             case "stat":
-                text = self._shifted(shift)
+                text = self.stat
             case "status":
                 text = self.status
             case "cmdline":
@@ -100,12 +103,6 @@ class ProcRow(Record):
             case _:
                 text = f"{node}\n"
         return text.encode("latin-1")
-
-    def _shifted(self, shift: int) -> str:
-        head, fields = split_stat(self.stat)
-        # stat cannot express a start before the kernel's boot.
-        fields[START - _FIRST] = str(max(0, self.start + shift))
-        return f"{head} {' '.join(fields)}\n"
 
     def _statm(self) -> str:
         pairs = (line.partition(":") for line in self.status.splitlines())
@@ -143,7 +140,6 @@ class LastRows(Rows):
     whole: bool
     """The report has all processes, and not only the changed ones."""
     gone: Sequence[Pid]
-    booted: float
     missed_on: NodeNumber | None = None
     """Where the process `missed` of the request runs, if its ghost is on the answering node."""
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.base.smallfiles import read_text
+from ssi.node.base.timens import read_boot_date
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -206,7 +207,10 @@ class System:
             for node in living.keys() & cpus.keys()
         }
         known = self._ledger.record(name, present)
-        return counters.render(living[self._ics.node], living, known, numbers)
+        lines = living[self._ics.node]
+        if "btime" in lines:
+            lines = {**lines, "btime": (int(read_boot_date()),)}
+        return counters.render(lines, living, known, numbers)
 
     async def _ask_all(self, names: Sequence[str]) -> None:
         boots = self._cluster.state.view.boots

@@ -13,12 +13,12 @@ from collections.abc import Awaitable, Callable, Collection, Iterator
 
 from ssi.common.errors import SsiError
 from ssi.common.nodes import find_slack
-from ssi.node.base.processes import HZ, is_ending
+from ssi.node.base.processes import is_ending
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.services.procfs.movers import Movers
-from ssi.node.services.procfs.rows import LastRows, ListRows, ProcRow, Rows, boot_time
+from ssi.node.services.procfs.rows import LastRows, ListRows, ProcRow, Rows
 
 logger = logging.getLogger(__name__)
 
@@ -41,7 +41,6 @@ class _Known:
 
     life: str = ""
     number: int = 0
-    booted: float = 0.0
     asked_s: float = 0.0
     rows: dict[int, ProcRow] = dataclasses.field(default_factory=dict)
     moving: dict[int, Candidate] = dataclasses.field(default_factory=dict)
@@ -98,10 +97,6 @@ class ForeignRows:
         """Return the PIDs for which `find` may have a row."""
         reports = (self._known[node] for node in self.others & self._known.keys())
         return set(self._movers.all).union(*((*known.rows, *known.moving) for known in reports))
-
-    def shift_of(self, node: int) -> int:
-        """Return by how many ticks `node` was booted after this one; negative for before."""
-        return round((self._known[node].booted - boot_time()) * HZ) if node in self._known else 0
 
     async def refresh(self) -> None:
         """Update the table, and pass the changed PIDs to `on_change` before returning."""
@@ -216,7 +211,7 @@ class ForeignRows:
             for part in parts
             for one in part.moving
         }
-        self._known[node] = _Known(last.life, last.number, last.booted, asked_s, rows, moving)
+        self._known[node] = _Known(last.life, last.number, asked_s, rows, moving)
         changed = {pid for pid, row in new.items() if known.rows.get(pid) != row}
         return changed.union(gone, known.moving, moving)
 

@@ -20,6 +20,7 @@ from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
 from ssi.node.base.fusechannel import Channel, Readings, answer_by
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import HZ, read_status
+from ssi.node.base.timens import read_boot_date
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.migration.criu import criu
@@ -52,7 +53,7 @@ from ssi.node.services.procfs.inodes import (
 )
 from ssi.node.services.procfs.movers import Movers
 from ssi.node.services.procfs.reading import read_rows
-from ssi.node.services.procfs.rows import ProcRow, boot_time
+from ssi.node.services.procfs.rows import ProcRow
 from ssi.node.services.procfs.system import System
 from ssi.node.services.procfs.table import ForeignRows
 
@@ -210,7 +211,7 @@ class ProcTree:
 
     def _render(self, place: ProcPath, node: int, row: ProcRow) -> bytes:
         """Return a file of TABLE; the kernel may cache it from now on."""
-        data = row.render(place.name, node, self._table.shift_of(node))
+        data = row.render(place.name, node)
         self._sizes[place] = len(data)
         return data
 
@@ -252,8 +253,6 @@ class ProcTree:
 
     def _foreign(self, place: ProcPath, node: int, row: ProcRow) -> FuseEntry:
         """Return the entry for a place of a foreign process."""
-        # Unlike the start time in stat, this time can be before this node's boot.
-        ticks = row.start + self._table.shift_of(node)
         size, flags = 0, fuse.UNSIZED if stat.S_ISREG(place.mode) else 0
         name_s, attributes_s = LONG_S if place.number < 0 else 0.0, 0.0
         if not place.name:
@@ -266,7 +265,7 @@ class ProcTree:
             size,
             row.memory.uid,
             row.memory.gid,
-            max(0, int(boot_time() + ticks / HZ)) * fuse.NANO,
+            max(0, int(read_boot_date() + row.start / HZ)) * fuse.NANO,
             flags,
         )
         return FuseEntry(attributes, name_s, attributes_s, row.start)

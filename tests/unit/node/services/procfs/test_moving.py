@@ -18,7 +18,7 @@ ROW = ProcRow(PID, f"{PID} (sleep) S {'0 ' * 50}\n", "", Memory())
 
 
 def report(*rows, moving=(), missed_on=None):
-    last = LastRows(rows, [], "life", 1, whole=True, gone=[], booted=0.0, missed_on=missed_on)
+    last = LastRows(rows, [], "life", 1, whole=True, gone=[], missed_on=missed_on)
     return [Rows([], moving)], last
 
 

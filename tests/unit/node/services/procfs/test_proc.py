@@ -44,6 +44,8 @@ from ssi.node.services.procfs.rows import (
     ProcRow,
     Rows,
     mask_stat,
+    set_origin,
+    set_parent,
     split_stat,
 )
 from ssi.node.services.procfs.stock import StockTree
@@ -196,18 +198,17 @@ def test_what_is_no_row_is_refused(wrong: Mapping[str, object]) -> None:
 
 
 def test_files_are_made_of_a_row() -> None:
-    assert ROW.render("comm", 3, 0) == b"a ) (b\n"
-    assert ROW.render("where", 3, 0) == b"3\n"
-    assert ROW.render("statm", 3, 0) == b"1298 711 653 16 0 97 0\n"
-    assert ROW.render("environ", 3, 0) == b"X=\xff\0"
-    assert {name: type(ROW.render(name, 3, 0)) for name in TABLE} == dict.fromkeys(TABLE, bytes)
+    assert ROW.render("comm", 3) == b"a ) (b\n"
+    assert ROW.render("where", 3) == b"3\n"
+    assert ROW.render("statm", 3) == b"1298 711 653 16 0 97 0\n"
+    assert ROW.render("environ", 3) == b"X=\xff\0"
+    assert {name: type(ROW.render(name, 3)) for name in TABLE} == dict.fromkeys(TABLE, bytes)
 
 
-def test_start_times_are_the_readers() -> None:
-    for shift, start in ((100, "369"), (-100, "169"), (-1000, "0")):
-        text = ROW.render("stat", 3, shift).decode()
-        assert split_stat(text)[1][19] == start
-        assert text.split()[20:] == STAT.replace(" 269 ", f" {start} ").split()[20:]
+def test_only_the_parent_and_the_start_are_replaced() -> None:
+    before, after = (split_stat(text)[1] for text in (STAT, set_origin(STAT, 1, 369)))
+    assert after == [before[0], "1", *before[2:19], "369", *before[20:]]
+    assert set_parent("Name:\tPPid:\t7\nPPid:\t8\n", 1) == "Name:\tPPid:\t7\nPPid:\t1\n"
 
 
 def test_addresses_are_nobodys_business() -> None:
@@ -221,7 +222,7 @@ def test_addresses_are_nobodys_business() -> None:
 def test_statm_is_as_the_kernel_has_it() -> None:
     row = ProcRow(1, STAT, Path("/proc/self/status").read_text(), Memory())
     real = [int(word) for word in Path("/proc/self/statm").read_text().split()]
-    made = [int(word) for word in row.render("statm", 1, 0).split()]
+    made = [int(word) for word in row.render("statm", 1).split()]
     assert all(abs(a - b) < 300 for a, b in zip(made, real, strict=True)), (made, real)
 
 
@@ -340,7 +341,7 @@ def test_a_silent_node_leaves_a_slow_reader_most_of_its_time(monkeypatch, op) ->
 
     async def collect(node, *_):
         if node == 2:
-            return [], LastRows(clock.rows, [], "life", 1, whole=True, gone=[], booted=0.0)
+            return [], LastRows(clock.rows, [], "life", 1, whole=True, gone=[])
         clock.now_s += table.SILENT_S
         clock.waited_s += table.SILENT_S
         raise TimeoutError

@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A normal user's process looks the same after a move, to itself and to other processes."""
+
+import json
+import re
+import shlex
+
+import pytest
+
+from ssi.host.paths import TOP
+from ssi.testing import wait_until
+from support.jobs import Desk
+from support.marks import slowly
+from support.programs import render_sleep
+
+PROGRAM = shlex.quote((TOP / "tests/programs/snapshots.py").read_text())
+
+# Each pattern matches whole keys of snapshots.py. docs/reference/limits.md has the same list.
+MAY_DIFFER = {
+    "counters and memory change on one Linux too": r"""
+        /stat\ (10|11|12|13|14|15|16|17|23|24|35|39) | /(statm|sched|smaps_rollup|oom_score)
+        | /status\ (Vm\w+|Rss\w+|FDSize|SigQ|\w+_ctxt_switches) | /syscall | /wchan | /stack
+        | /stat\ 3 | /status\ State""",
+    "the node, and the numbers of its mounts and namespaces": r"""
+        /where | /timens_offsets | /ns/(mnt|time|time_for_children) | /fdinfo/\S+\ mnt_id
+        | fstat\ (null|epoll|eventfd|inotify|timerfd)\ [cm]time_ns""",
+    "an object without a name is a new inode": r"""
+        (/fd/|/fdinfo/|fstat\ )(\S*pipe|\S*pair|client|accepted|listener|udp|memfd|stdout)
+        (\ ino|\ ctime_ns)? | fstat\ (memfd|stdout)\ mtime_ns""",
+    "a deleted file is opened without its name": "/fd/deleted",
+    "a pipe that stays behind has two more lines": r"/fdinfo/stdout\ (as-pipe|cuse-handle)",
+    "CRIU has used root's rights, and has written to the mappings": r"/stat\ 9 | /smaps\ [13]",
+}
+IS_JUSTIFIED = re.compile("|".join(MAY_DIFFER.values()), re.VERBOSE).fullmatch
+
+
+class Subject(Desk):
+    """The program, started by a script that has `{}` in its place."""
+
+    def __init__(self, cluster, script, argument=""):
+        super().__init__(cluster, 1)
+        self.leader = self.detach(1, script.format(f"python3 -c {PROGRAM} {argument}"))
+        self.count = 0
+        self.first = self.read()
+        self.pid = self.first["pid"]
+
+    def read(self):
+        look = f"cat {self.count} || ! cat out >&2"
+        result = wait_until(lambda: (it := self.try_run(1, look)).out and it, "a snapshot")
+        self.count += 1
+        return json.loads(result.out)
+
+    def list_changes(self):
+        self.run(1, f"kill -USR1 {self.pid}")
+        now = self.read()
+        pairs = {key: (self.first.get(key), now.get(key)) for key in {*self.first, *now}}
+        return {
+            key: pair
+            for key, pair in pairs.items()
+            if pair[0] != pair[1] and not IS_JUSTIFIED(re.sub(r"^/task/\d+", "", key))
+        }
+
+    def look_from(self, node):
+        """Return the parent, the group, the session and each thread's start, by a node's /proc."""
+        files = f"/proc/{self.pid}/stat /proc/{self.pid}/task/*/stat"
+        return self.run(node, f"cut -d' ' -f4-6,22 {files}; grep PPid /proc/{self.pid}/status")
+
+
+WAYS = {
+    "alone": ("{} | cat", "migrate {node} {pid}"),
+    "tree": ("{} | cat", "migrate --tree {node} {leader}"),
+    "daemon": ("{} >/dev/null &", "migrate {node} {pid}"),
+    "leader": ("setsid {} >/dev/null &", "migrate --tree {node} {pid}"),
+}
+
+
+@pytest.mark.short
+@pytest.mark.parametrize("way", ["alone", "tree", *slowly("daemon", "leader")])
+def test_only_the_justified_values_change(trio, way):
+    script, move = WAYS[way]
+    subject = Subject(trio, script)
+    assert not subject.list_changes()
+    before = subject.look_from(1)
+    for node in 2, 3, 1:
+        subject.run(1, move.format(node=node, pid=subject.pid, leader=subject.leader))
+        assert not subject.list_changes()
+        assert [subject.look_from(reader) for reader in (1, 2, 3)] == [before] * 3
+    subject.run(1, f"kill {subject.pid}")
+
+
+def test_a_restarted_tree_has_its_owners_and_its_start_times(trio):
+    subject = Subject(trio, "{} | cat", "savable")
+    subject.run(1, f"checkpoint --tree -k {subject.leader} saved")
+    subject.detach(2, "restart saved")
+    trio.node(2).wait_until("grep", "-qx", "subject", f"/proc/{subject.pid}/comm")
+    # A restarted tree joins the group and the session of `restart`.
+    joined = re.compile(
+        r"(/task/\d+)?/(stat [56]|status NS(pgid|sid))|session|child.*(getsid|stat)"
+    )
+    assert not {key for key in subject.list_changes() if not joined.fullmatch(key)}
+    subject.run(1, f"kill {subject.pid}")
+
+
+KNOWS = """\
+import psutil, subprocess, sys
+known = psutil.Process(int(sys.argv[1]))
+subprocess.run(["migrate", "2", sys.argv[1]], check=True)
+known.terminate()
+"""
+
+
+@pytest.mark.parametrize("node", [1, 2, 3])
+def test_psutil_knows_a_moved_process(trio, node):
+    pid = trio.run(1, "sh", "-c", render_sleep()).strip()
+    trio.python(node, KNOWS, pid)
+    trio.node(1).wait_until("sh", "-c", f"! kill -0 {pid}")
+
+
+STARTS = """\
+import subprocess, sys
+show = "import sys; sys.stdin.read(); print(open('/proc/self/stat').read().split()[21])"
+script = 'cut -d" " -f22 /proc/$$/stat; sleep 0.1; exec onnode 2 python3 -c "$0"'
+subprocess.run(["sh", "-c", script, show], input=b"")
+"""
+
+
+@pytest.mark.short
+def test_a_command_on_another_node_keeps_its_start_time(trio):
+    before, after = trio.python(1, STARTS).split()
+    assert before == after
+
+
+ALTERNATES = """\
+import subprocess, sys, time
+echo = "import sys, time\\nfor line in sys.stdin: print(time.clock_gettime_ns(int(line)))"
+for node in sys.argv[1:]:
+    words = "onnode", node, "python3", "-uc", echo
+    with subprocess.Popen(words, stdin=-1, stdout=-1, bufsize=0) as other:
+        for clock in [time.CLOCK_MONOTONIC, time.CLOCK_BOOTTIME] * 20:
+            before = time.clock_gettime_ns(clock)
+            other.stdin.write(b"%d\\n" % clock)
+            theirs = int(other.stdout.readline())
+            assert before <= theirs <= time.clock_gettime_ns(clock), (node, theirs - before)
+"""
+
+
+def check_uptime_is_shared(cluster):
+    cluster.python(1, ALTERNATES, "2", "3")
+    cluster.python(1, f"import os; os.system(f'migrate 3 {{os.getpid()}}')\n{ALTERNATES}", "2")
+    look = "sh", "-c", "grep btime /proc/stat; SSI_PROC=local grep btime /proc/stat"
+    booted = [int(word) for node in (1, 2, 3) for word in cluster.run(node, *look).split()[1::2]]
+    assert max(booted) - min(booted) <= 1
+
+
+@pytest.mark.short
+def test_monotonic_readings_of_different_nodes_are_in_order(trio):
+    check_uptime_is_shared(trio)
+
+
+def test_a_rebooted_node_gets_the_clusters_uptime(trio):
+    trio.crash(3)
+    trio.reset(1, 2, 3)
+    check_uptime_is_shared(trio)
