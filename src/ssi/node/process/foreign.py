@@ -152,7 +152,7 @@ class Foreign:
                 if there.error == errno.ESRCH and await self._has_come_home(request):
                     return await pass_on(request, call)
                 return await self._ask_around(request, there, call)
-            if self._locator.only_holds_pid(request.pid):
+            if self._locator.only_holds_pid(request.pid) or self._locator.is_dead_copy(request.pid):
                 return NOBODY
             try:
                 reply = await answer(request)

@@ -183,6 +183,11 @@ class Locator:
         """Return whether a process of this node only stands for a process elsewhere."""
         return pid in self.stand_ins or self.ghosts.find(pid) is not None
 
+    def is_dead_copy(self, pid: int) -> bool:
+        """Return whether `pid` is the zombie that a moved process has left below a ghost."""
+        is_dropped = any(pid in ghost.dropped for ghost in self.ghosts)
+        return is_dropped and self.kernel.is_ending(pid) and not self.bodies.find(pid)
+
     @property
     def hidden(self) -> set[int]:
         """The local processes that only stand for a process elsewhere, or keep its memory."""
