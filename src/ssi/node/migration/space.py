@@ -87,6 +87,7 @@ class ProcessSpace:
         )
         self._moves = Moves(table, equipment, ics)
         self.departures = self._moves.departures
+        self.move_checks = self._moves.checks
         self.pinning = Pinning(self.foreign, self.locator, ics)
         self.saves = Saves(self.foreign, self.locator, self._moves.dumps, equipment, ics)
         self.restarts = Restarts(self.foreign, self.rpc, self.locator, equipment, ics)

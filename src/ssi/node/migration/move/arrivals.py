@@ -79,7 +79,11 @@ class Arrivals:
         self._unrecorded: list[Path] = []
         """The directories of the previous ssid's arrivals that were not ready."""
         self._load()
-        table.recovery.serve(messages.Arrive.answered_by(self._answer_arrive), after=Recovered.ALL)
+        table.recovery.serve(
+            messages.Arrive.answered_by(self._answer_arrive),
+            messages.CheckArrival.answered_by(self._check_arrival),
+            after=Recovered.ALL,
+        )
 
     @property
     def moves(self) -> set[str]:
@@ -124,19 +128,26 @@ class Arrivals:
         self._reception.add(arrival)
         self._barrier.moves[arrival.move] = functools.partial(self._on_question, arrival)
 
+    async def _check_arrival(self, request: messages.CheckArrival, call: Call) -> None:
+        self._rpc.check_stays()
+        self._criu.check_threads(request.processes)  # the next steps need threads, too
+        await self._criu.learn_kernel()
+        self._criu.check_instructions(request.instructions, call.node, self._rpc.node)
+        self._criu.check_capacity(
+            request.demand.pages,
+            self._pagers.count_missing() + request.planned,
+            lazy=request.mode == TransferMode.LATER,
+            keeps_images=bool(request.demand.parents),
+        )
+
     async def _answer_arrive(self, request: messages.Arrive, call: Call) -> None:
         move = request.move
         if not move.isalnum():
             raise SsiError(f"a move called {move!r:.60}")
-        self._rpc.check_stays()
-        self._criu.check_threads(1 + len(request.descendants))  # the next steps need threads, too
-        await self._criu.learn_kernel()
-        self._criu.check_instructions(request.instructions, call.node, self._rpc.node)
+        count = 1 + len(request.descendants)
+        needs = messages.CheckArrival(request.mode, request.demand, request.instructions, count)
+        await self._check_arrival(needs, call)
         lazy = request.mode == TransferMode.LATER
-        pages, missing = request.demand.pages, self._pagers.count_missing()
-        self._criu.check_capacity(
-            pages, missing, lazy=lazy, keeps_images=bool(request.demand.parents)
-        )
         directory = self._criu.make_directory(move)
         self._locator.expect(move, [request.pid, *request.descendants], dict(request.ghost_pids))
         with (

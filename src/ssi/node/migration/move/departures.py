@@ -27,7 +27,7 @@ from ssi.node.migration.move.departure import Departure, DepartureStage, Leaver
 from ssi.node.migration.move.dumps import STAYS, Dumps
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.handover import Handover
-from ssi.node.migration.move.inspection import Inspection
+from ssi.node.migration.move.inspection import Inspection, check_accepted
 from ssi.node.migration.obstacles import threads
 from ssi.node.migration.obstacles.obstacles import (
     raise_refusal,
@@ -336,10 +336,7 @@ class Departures:
     ) -> None:
         """Dump the process, and have the target restore the process; raises CannotMove."""
         dump = departure.dump
-        if waiting := await self._connections.close(departure.move, departure.pids):
-            reason = f"the process has not accepted {waiting} connections"
-            raise CannotMove(reason, number=errno.EAGAIN)
-        await self._locator.notify_freeze(departure.move, departure.pids)
+        check_accepted(await self._connections.close(departure.move, departure.pids))
         dump.begin(connection)
         refused = asyncio.ensure_future(stream.answer())
         is_dumped = False

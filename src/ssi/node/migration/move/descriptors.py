@@ -115,11 +115,7 @@ class Files:
                 found.kept.append(fd)
                 found.halves += [fd] if fd in halves else []
             found.files.append(file)
-        if len(make_ghost(MAX_NODE, found.kept, range(signal.NSIG)).pack()) > LONGEST_ANSWER:
-            raise CannotMove(
-                f"the process has too many descriptors that would stay here: {len(found.kept)}",
-                number=errno.EBUSY,
-            )
+        _check_kept(found.kept)
         return found
 
     async def _describe_file(self, pid: int, move: Sorting, fd: int, found: Sorted) -> Message:
@@ -198,6 +194,32 @@ class Files:
                     body, theirs = self._locator.bodies.of(handle)
                     found |= {theirs} if body is owner else set()
         return sorted(found | self._relays.list_used(owner))
+
+
+def _fits(kept: Collection[int]) -> bool:
+    return len(make_ghost(MAX_NODE, kept, range(signal.NSIG)).pack()) <= LONGEST_ANSWER
+
+
+def _check_kept(kept: Collection[int]) -> None:
+    if not _fits(kept):
+        reason = f"the process has too many descriptors that would stay here: {len(kept)}"
+        raise CannotMove(reason, number=errno.EBUSY)
+
+
+def check_staying(inside: Insiders) -> None:
+    """Raise CannotMove if `Files.sort` would keep too many descriptors here; raises OSError."""
+    seen: set[tuple[str, int]] = set()
+    for pid, opened in inside.opened.items():
+        if _fits([fd for fd, _ in opened]):
+            continue
+        shared, kept = find_shared(pid, inside), []
+        for fd, name in opened:
+            is_fifo = name.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo()
+            # Duplicates of a descriptor stay once.
+            if (fd in shared or is_fifo) and (end := (name, flags_of(pid, fd))) not in seen:
+                seen.add(end)
+                kept.append(fd)
+        _check_kept(kept)
 
 
 def refuse_descriptors(pid: int, halves: Collection[int]) -> None:

@@ -336,10 +336,9 @@ class Handover:
 
     # -- the process leaves ----------------------------------------------------------------------
 
-    def check_parent(self, departure: Departure) -> None:
+    def check_parent(self, first: Leaver, target: int) -> None:
         """Raise CannotMove if no node would report the end of the moved process to its parent."""
-        pid, body = departure.first.pid, departure.first.body
-        if body and not body.now.home and self._family.needs_ghost(pid, departure.target):
+        if first.body and not first.body.now.home and self._family.needs_ghost(first.pid, target):
             reason = "its home is down, and so the process can only follow its parent"
             raise CannotMove(reason, number=errno.EHOSTDOWN)
 
@@ -364,7 +363,7 @@ class Handover:
             await self._check_newcomers(departure)  # else a refusal would kill the family by now
         if departure.descendants and any(body.now.doomed for body in bodies):
             raise CannotMove(KILLED)  # a ghost's refusal would cost the others their lives
-        self.check_parent(departure)
+        self.check_parent(first, departure.target)
         if first.body and first.plan.kind != GhostKind.PLACEHOLDER:
             await self._family.pass_home(first.pid, first.body.now.home)
 

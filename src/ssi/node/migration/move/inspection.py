@@ -6,10 +6,11 @@ from __future__ import annotations
 import asyncio
 import errno
 import functools
+from collections.abc import Sequence
 
 from ssi.node.base.waiting import wait_until
 from ssi.node.migration.criu.criu import CannotMove, Changed
-from ssi.node.migration.move.departure import Departure
+from ssi.node.migration.move.departure import Departure, Leaver
 from ssi.node.migration.move.equipment import Equipment
 from ssi.node.migration.move.handover import Handover
 from ssi.node.migration.obstacles.obstacles import (
@@ -26,6 +27,12 @@ EXECUTES_S = 0.5
 """A child that has not begun its own program by then goes on with its parent's."""
 
 
+def check_accepted(waiting: int) -> None:
+    """Raise CannotMove if a server has connections that it does not accept."""
+    if waiting:
+        raise CannotMove(f"the process has not accepted {waiting} connections", number=errno.EAGAIN)
+
+
 class Inspection:
     """Only the look at the frozen processes is certain. The earlier look spares most the freeze."""
 
@@ -39,21 +46,28 @@ class Inspection:
 
     async def check_running(self, departure: Departure) -> None:
         """Look for obstacles to the move; raises CannotMove, ProcessLookupError."""
-        await self._check_lasting(departure.first.pid, is_tree=departure.is_tree)
-        running = self._criu.look_at(departure.first.pid, is_tree=departure.is_tree)
-        departure.opened = running.opened
-        self._handover.check_parent(departure)
-        for member in departure.members:
+        pid = departure.first.pid
+        if found := await self.list_lasting(pid, is_tree=departure.is_tree):
+            raise CannotMove("; ".join(found), number=errno.EBUSY)
+        departure.opened = self._criu.look_at(pid, is_tree=departure.is_tree).opened
+        self.check_target(departure.members, departure.target)
+
+    def check_target(self, members: Sequence[Leaver], target: int) -> None:
+        """Raise CannotMove if the processes' ghosts rule out a move to `target`."""
+        first = members[0]
+        self._handover.check_parent(first, target)
+        for member in members:
             self._handover.check_home(member)
-        pid, body = departure.first.pid, departure.first.body
-        if departure.goes_home and body and body.now.known_as != pid:
+        if first.body is None or first.body.now.home != target:
+            return
+        if first.body.now.known_as != first.pid:
             raise CannotMove("the process has another PID than its ghost, and so cannot come home")
-        if departure.goes_home and self._kernel.read_status(pid).get("NoNewPrivs") == ["1"]:
+        if self._kernel.read_status(first.pid).get("NoNewPrivs") == ["1"]:
             # The ghost becomes the process through a set-user-ID root program.
             raise CannotMove("the process may get no new privileges, and so cannot come home")
 
-    async def _check_lasting(self, pid: int, *, is_tree: bool) -> None:
-        """Raise CannotMove if a process has an obstacle that does not pass."""
+    async def list_lasting(self, pid: int, *, is_tree: bool) -> list[str]:
+        """Return the obstacles of a running process, unless they pass."""
         found = await self._obstacles.find(pid, is_tree=is_tree)
         lasting = set(found)
         if found:
@@ -64,8 +78,7 @@ class Inspection:
                 found = await self._obstacles.find(pid, is_tree=is_tree)
                 # A running process may have a new child at each look: the frozen process decides.
                 lasting &= set(found)
-        if lasting:
-            raise CannotMove("; ".join(found), number=errno.EBUSY)
+        return found if lasting else []
 
     async def check_frozen(self, departure: Departure, inside: Insiders) -> None:
         """Find the facts on which the move rests, and hold the packets back; raises CannotMove.

@@ -54,6 +54,17 @@ class Arrive(Request[None], kind="arrive"):
     """The PIDs of a body and of its ghost, where these differ."""
 
 
+class CheckArrival(Request[None], kind="arrive-check"):
+    """Fail as Arrive would for want of room or of CPU features."""
+
+    mode: TransferMode
+    demand: Demand
+    instructions: tuple[str, ...]
+    processes: Natural
+    planned: Natural = 0
+    """The pages of other processes that would arrive first."""
+
+
 class Expected(Record):
     landing: Address
     takes_place: bool

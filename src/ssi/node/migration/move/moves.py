@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.migration.move.arrivals import Arrivals
+from ssi.node.migration.move.checks import MoveChecks
 from ssi.node.migration.move.departures import Departures
 from ssi.node.migration.move.dumps import Dumps
 from ssi.node.migration.move.equipment import Equipment
@@ -20,6 +21,7 @@ class Moves:
         self.dumps = Dumps(table.locator.kernel, equipment)
         self.arrivals = Arrivals(table, equipment)
         self.departures = Departures(table, equipment, self.dumps, ics)
+        self.checks = MoveChecks(table, equipment, ics)
         table.recovery.chores[Recovered.ALL].append(self._undo_unrecorded)
 
     async def _undo_unrecorded(self) -> None:

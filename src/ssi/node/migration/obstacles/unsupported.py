@@ -55,9 +55,19 @@ def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
                 yield from _find_in_epoll(pid, fd, ordered)
             elif target.startswith("socket:") and _is_corked(pid, fd):
                 yield f"descriptor {fd} is a UDP socket with UDP_CORK set"
+            elif target.startswith("pipe:") and flags_of(pid, fd) & os.O_DIRECT:
+                yield f"descriptor {fd} is a pipe in packet mode (O_DIRECT)"
+            elif target.startswith("/") and _is_path_of_stream(pid, fd):
+                yield f"descriptor {fd} is a FIFO or a socket file that was opened with O_PATH"
     yield from _find_in_flight(pid, targets, inside)
     if _has_guarded_pages(pid, inside):
         yield "the process has guarded pages (MADV_GUARD_INSTALL)"
+
+
+def _is_path_of_stream(pid: int, fd: int) -> bool:
+    link = Path(f"/proc/{pid}/fd/{fd}")
+    # The kernel shows the access mode as the mode of the link.
+    return not stat.S_IMODE(link.lstat().st_mode) and (link.is_fifo() or link.is_socket())
 
 
 def _read_info(pid: int, fd: int) -> str:

@@ -226,6 +226,16 @@ class Connections:
             before = waiting
         return waiting
 
+    async def count_unaccepted(self, pids: Sequence[int]) -> int:
+        """Return the number of connections at which `close` would give up; holds nothing back."""
+        ports = {one.port for one in sockets.list_of_all(pids) if one.listens}
+        waiting = _count_waiting(pids, ports, Protocol.TCP)
+
+        def has_accepted() -> bool:
+            return _count_waiting(pids, ports, Protocol.TCP) < waiting
+
+        return 0 if not waiting or await wait_until(has_accepted, timeout_s=ACCEPTED_S) else waiting
+
     def hold(self, move: str, pids: Sequence[int]) -> None:
         """Hold the packets to and from a frozen process; raises OSError.
 

@@ -3,9 +3,10 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import functools
-from collections.abc import Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 
 from ssi.common.textfile import make_printable
 from ssi.node.base.processes import read_name
@@ -38,13 +39,24 @@ class Survey:
         lineages = plan.list_lineages(self._cluster.state, self._node)
         return await by_own_thread(lambda: families.list_work(self._node, lineages, hidden))
 
+    async def foresee_families(self, heads: Iterable[int]) -> list[Thing]:
+        """Return the fates of families, with the refusals that their moves would meet."""
+        planned = collections.Counter[int]()
+        find = functools.partial(self._space.move_checks.list_refusals, planned=planned)
+        return [thing for pid in heads if (thing := await self._judge(pid, find))]
+
     async def judge_family(self, pid: int) -> Thing | None:
-        """Return the fate of a family; None if its first process has ended."""
+        """Return the fate of a family that is about to move; None if it has ended."""
+        return await self._judge(pid, self._space.obstacles.find_among)
+
+    async def _judge(
+        self, pid: int, find: Callable[[Insiders], Awaitable[list[str]]]
+    ) -> Thing | None:
         inside = Insiders(pid, is_tree=True)
         more = f" and {len(inside.pids) - 1} more" if inside.pids[1:] else ""
         name = f"({make_printable(read_name(pid))}){more}"
         try:
-            found = await self._space.obstacles.find_among(inside)
+            found = await find(inside)
             found = found or await by_own_thread(lambda: self._list_needs(pid))
         except ProcessLookupError:
             return None

@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`migrate --check` and `cluster drain --check`: the checks of a move, without the move.
+
+Nothing is frozen, so each step calls the function by which a real move would be refused.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+from collections.abc import Sequence
+
+from ssi.common.errors import SsiError
+from ssi.node.base.caller import Caller
+from ssi.node.base.waiting import by_own_thread, wait_at_most
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.migration.criu.criu import CannotMove, TransferMode
+from ssi.node.migration.move import descriptors, messages
+from ssi.node.migration.move.departure import Leaver
+from ssi.node.migration.move.equipment import Equipment
+from ssi.node.migration.move.handover import Handover
+from ssi.node.migration.move.inspection import Inspection, check_accepted
+from ssi.node.migration.obstacles.obstacles import ListObstacles, ask_about
+from ssi.node.process.inquiries import Reply
+from ssi.node.process.insiders import Insiders
+from ssi.node.process.wiring import ProcessTable
+
+ANSWER_S = 5.0
+"""A move would wait for a node that is silent for longer, so that node has not refused."""
+
+
+class CheckMove(ListObstacles, kind="move-check"):
+    pass
+
+
+class MoveChecks:
+    def __init__(self, table: ProcessTable, equipment: Equipment, ics: Ics) -> None:
+        self._table = table
+        self._rpc = table.rpc
+        self._equipment = equipment
+        self._criu = equipment.criu
+        self._inspection = Inspection(table.locator, equipment, Handover(table.family, equipment))
+        ics.serve(CheckMove.answered_by(table.foreign.pass_on(self._answer)))
+
+    async def ask(self, pid: int, caller: Caller, *, is_tree: bool) -> Sequence[str]:
+        """Return why a process of any node cannot move; raises CannotMove if the inquiry fails."""
+        return (await ask_about(self._table.foreign, CheckMove(pid, caller, is_tree))).obstacles
+
+    async def _answer(self, request: CheckMove) -> Reply:
+        inside = Insiders(request.pid, is_tree=request.is_tree)
+        self._criu.check_right(request.pid, request.caller)
+        for pid in inside.pids[1:]:
+            try:
+                with contextlib.suppress(ProcessLookupError):
+                    self._criu.check_right(pid, request.caller)
+            except CannotMove as error:
+                return Reply(obstacles=[f"its descendant {pid}: {error}"])
+        return Reply(obstacles=await self.list_refusals(inside, collections.Counter()))
+
+    async def list_refusals(self, inside: Insiders, planned: collections.Counter[int]) -> list[str]:
+        """Return why local processes can move to no other node; raises ProcessLookupError.
+
+        `planned` has the pages that earlier moves would bring to each node, and gets this move's.
+        """
+        try:
+            await self._criu.learn_kernel()
+            if found := await self._inspection.list_lasting(inside.first, is_tree=inside.is_tree):
+                return found
+            inside = inside.look_again()
+            await self._check_objects(inside)
+            return await self._try_targets(inside, planned)
+        except CannotMove as error:
+            return [str(error)]
+
+    async def _check_objects(self, inside: Insiders) -> None:
+        """Raise CannotMove for the refusals that come after the inspection."""
+        equipment, locks = self._equipment, []
+        for pid in inside.pids:
+            with contextlib.suppress(OSError):  # the process has ended, or closed a file
+                locks += self._criu.list_locks(pid)
+        await equipment.locks.check(locks)
+        with contextlib.suppress(OSError):
+            check_accepted(await equipment.connections.count_unaccepted(inside.pids))
+        with contextlib.suppress(OSError):
+            await by_own_thread(lambda: descriptors.check_staying(inside))
+
+    async def _try_targets(self, inside: Insiders, planned: collections.Counter[int]) -> list[str]:
+        """Return the refusal of each other working node, unless one of them takes the processes."""
+        rpc, bodies = self._rpc, self._table.bodies
+        members = [Leaver(pid, 0, bodies.find(pid), "") for pid in inside.pids]
+        demand = await self._criu.measure(inside.pids)
+        mode = TransferMode.BY_CRIU
+        if not inside.is_tree:
+            mode = self._criu.choose_mode(inside.first, whole=False)
+        instructions, found = tuple(self._criu.list_instructions()), []
+        for node in sorted(set(rpc.state.view.workers) - {rpc.node}, key=planned.__getitem__):
+            request = messages.CheckArrival(mode, demand, instructions, len(members), planned[node])
+            try:
+                self._inspection.check_target(members, node)
+                await wait_at_most(ANSWER_S, rpc.ask(node, request))
+            except SsiError as error:
+                found.append(f"node{node} would refuse it: {error}")
+            else:
+                planned[node] += demand.pages
+                return []
+        return found
