@@ -115,7 +115,6 @@ CALLS = {
     "open of a device": lambda t: read(f"/devfs/{t.node}/{t.name}"),
     "read of environ": lambda t: read(f"/proc/{t.pid}/environ"),
     "read of maps": lambda t: read(f"/proc/{t.pid}/maps"),
-    "read of io": lambda t: read(f"/proc/{t.pid}/io"),
     "read of limits": lambda t: read(f"/proc/{t.pid}/limits"),
     "read of fdinfo": lambda t: read(f"/proc/{t.pid}/fdinfo/0"),
     "readlink of exe": lambda t: os.readlink(f"/proc/{t.pid}/exe"),
@@ -153,7 +152,7 @@ def start_process(uid, dumpable, keeps):
 
 
 def make_objects(pid, uid, server):
-    name, node = f"permissions.{pid}", os.uname().nodename.removeprefix("node")
+    name, node = f"permissions.{pid}", os.uname().nodename
     os.mknod(f"/dev/{name}", 0o20600, os.makedev(1, 3))
     os.chown(f"/dev/{name}", uid, uid)
     os.seteuid(uid)

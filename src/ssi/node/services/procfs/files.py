@@ -12,7 +12,8 @@ from typing import Annotated
 
 from ssi.common.errors import ProtocolError, SsiError, TimedOut
 from ssi.common.wire import CHUNK, Errno, Record
-from ssi.node.base.caller import MAX_PID, Uid
+from ssi.node.base.caller import MAX_PID, Caller
+from ssi.node.base.impersonation import inspect_as
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.services.procfs.inodes import ProcPath, place_of
@@ -24,34 +25,22 @@ MAX_FILE = 4 << 20
 
 
 class ReadFile(Request[Errno], kind="proc-file"):
-    """Send the content in pieces, as user `uid` may read it."""
+    """Send the content in pieces, as far as `caller` may read it."""
 
     place: Annotated[int, range(2**64)]
-    uid: Uid
+    caller: Caller
 
 
 class FilePiece(Record):
     data: bytes
 
 
-def _may(pid: int, uid: int) -> bool:
-    """Return whether `uid` may see the files that the kernel shows to the owner only.
-
-    The kernel makes root the owner of `environ` if the process must not be inspected.
-    """
-    return uid in {0, Path(f"/proc/{pid}/environ").stat().st_uid}
-
-
-def read_file(place: ProcPath, uid: int) -> bytes:
+def read_file(place: ProcPath) -> bytes:
     """Return the content, link target or names at `place` of a process of this node.
 
     Names are one a line. Raises OSError.
     """
     kind = stat.S_IFMT(place.mode)
-    # All users may read files of mode 0444 and the lists of threads.
-    is_open = place.mode & 0o004 and kind != stat.S_IFLNK
-    if not is_open and not _may(place.pid, uid):
-        raise PermissionError(errno.EACCES, "not allowed")
     path = f"/proc/{place.pid}/{place.path}"
     if kind == stat.S_IFLNK:
         return os.fsencode(os.readlink(path))
@@ -77,7 +66,7 @@ async def answer_file(request: ReadFile, call: Call) -> int:
     try:
         # The read may need a process's memory, which may be locked while the root is blocked.
         async with asyncio.timeout(TIMEOUT_S):
-            data = await asyncio.to_thread(read_file, place, request.uid)
+            data = await inspect_as(request.caller, place.pid, lambda: read_file(place))
     except OSError as error:
         return error.errno or errno.EIO
     for start in range(0, len(data), CHUNK):
@@ -85,11 +74,11 @@ async def answer_file(request: ReadFile, call: Call) -> int:
     return 0
 
 
-async def ask_file(ics: Ics, node: int, place: ProcPath, uid: int) -> bytes:
-    """Read `place` on `node` with the permissions of user `uid`; raises OSError."""
+async def ask_file(ics: Ics, node: int, place: ProcPath, caller: Caller) -> bytes:
+    """Read `place` on `node` with the credentials of `caller`; raises OSError."""
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            pieces, number = await ics.collect(node, ReadFile(place.node, uid), FilePiece)
+            pieces, number = await ics.collect(node, ReadFile(place.node, caller), FilePiece)
     except (TimedOut, TimeoutError) as error:
         raise OSError(errno.ETIMEDOUT, "no answer") from error
     except SsiError as error:
@@ -99,7 +88,7 @@ async def ask_file(ics: Ics, node: int, place: ProcPath, uid: int) -> bytes:
     return b"".join(piece.data for piece in pieces)
 
 
-async def ask_names(ics: Ics, node: int, place: ProcPath, uid: int) -> list[str]:
+async def ask_names(ics: Ics, node: int, place: ProcPath, caller: Caller) -> list[str]:
     """Return the names in a directory, as `ask_file` reads it."""
-    data = await ask_file(ics, node, place, uid)
+    data = await ask_file(ics, node, place, caller)
     return data.decode(errors="surrogateescape").split("\n") if data else []

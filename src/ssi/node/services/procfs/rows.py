@@ -83,6 +83,15 @@ class ProcRow(Record):
         """The process's start time, in ticks since the cluster's boot."""
         return int(split_stat(self.stat)[1][START - _FIRST])
 
+    def owner_of(self, name: str) -> tuple[int, int]:
+        """Return the user and group of one of the process's files.
+
+        The kernel caches `environ`, and lets its owner read it (fuse-proc-private.patch).
+        """
+        if name == "environ" and "\nCapPrm:\t0000000000000000\n" not in self.status:
+            return 0, 0
+        return self.memory.uid, self.memory.gid
+
     def render(self, name: str, node: int) -> bytes:
         """Return the content of a file of places.TABLE; `node` is the process's node."""
         match name:

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from ssi.common.wire import Value
 from ssi.node.base import fuse
-from ssi.node.base.caller import MAX_PID
+from ssi.node.base.caller import MAX_PID, Caller, read_caller
 from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
 from ssi.node.base.fusechannel import Channel, Readings, answer_by
 from ssi.node.base.pids import RANGE
@@ -122,6 +122,8 @@ class ProcTree:
         self._readings = Readings[bytes]()
         self._sizes: dict[ProcPath, int] = {}
         """The sizes of the files of TABLE that the kernel may have cached."""
+        self._owners: dict[ProcPath, tuple[int, int]] = {}
+        """The owners of those files, which decide who may read `environ`."""
         self._modes: dict[str, int] = {}
         self._answer = answer_by(
             {
@@ -192,16 +194,16 @@ class ProcTree:
 
     async def _ask(
         self,
-        ask: Callable[[Ics, int, ProcPath, int], Awaitable[T]],
+        ask: Callable[[Ics, int, ProcPath, Caller], Awaitable[T]],
         place: ProcPath,
         request: FuseRequest,
     ) -> T:
         """Ask the process's node about `place`, and follow the process if it moves."""
-        deadline = time.monotonic() + MOVE_S
+        caller, deadline = read_caller(request.pid), time.monotonic() + MOVE_S
         while time.monotonic() < deadline:
             _, node, _ = await self._find(place.node)
             try:
-                return await ask(self._ics, node, place, request.uid)
+                return await ask(self._ics, node, place, caller)
             except OSError as error:
                 if error.errno != errno.EREMCHG:
                     raise
@@ -229,11 +231,13 @@ class ProcTree:
                 if size is None and not self._restarted:
                     continue
                 data = self._render(place, *found) if found else b""
-                if size is not None and found and len(data) >= size:
+                is_same = found and self._owners.get(place) == found[1].owner_of(place.name)
+                if size is not None and is_same and len(data) >= size:
                     notices.append(fuse.pack_store(place.node, data))
                 else:
                     notices.append(fuse.pack_inval(place.node))
                     self._sizes.pop(place, None)
+                    self._owners.pop(place, None)
         await self._channel.notify(notices)
 
     # -- attributes ------------------------------------------------------------------------------
@@ -259,12 +263,12 @@ class ProcTree:
             name_s = attributes_s = self._choose_timeout(place.pid)
         elif place.is_tabled:
             size, flags, attributes_s = len(self._render(place, node, row)), 0, LONG_S
+            self._owners[place] = row.owner_of(place.name)
         attributes = Attributes(
             place.node,
             place.mode,
             size,
-            row.memory.uid,
-            row.memory.gid,
+            *row.owner_of(place.name),
             max(0, int(read_boot_date() + row.start / HZ)) * fuse.NANO,
             flags,
         )

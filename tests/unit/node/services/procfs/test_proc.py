@@ -454,17 +454,13 @@ def test_placeholders_are_not_told(monkeypatch: pytest.MonkeyPatch) -> None:
     asyncio.run(scan())
 
 
-def test_a_file_is_given_by_the_callers_right() -> None:
+def test_files_links_and_directories_are_read() -> None:
     pid = os.getpid()
-    stranger = os.getuid() + 1
-    assert read_file(ProcPath(pid, "limits"), stranger)
-    assert str(pid).encode() in read_file(ProcPath(pid, "task"), stranger).split(b"\n")
+    assert str(pid).encode() in read_file(ProcPath(pid, "task")).split(b"\n")
     for place in (
         ProcPath(pid, "maps"),
         ProcPath(pid, "exe"),
         ProcPath(pid, "fd"),
         ProcPath(pid, "fd", 0),
     ):
-        assert read_file(place, os.getuid())
-        with pytest.raises(PermissionError):
-            read_file(place, stranger)
+        assert read_file(place)
