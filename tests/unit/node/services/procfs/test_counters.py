@@ -57,7 +57,7 @@ def test_one_node_shows_what_its_kernel_does(name):
 
 
 def test_a_new_boot_counts_on():
-    old, new = select_counters({"ctxt": [100]}, 1), select_counters({"ctxt": [5]}, 2)
+    old, new = select_counters({"ctxt": (100,)}, 1), select_counters({"ctxt": (5,)}, 2)
     merged = merge_counters(new, old)
     assert merged.total == {"ctxt": (105,)}
     assert merge_counters(merged, old) == merge_counters(merged, new) == merged
