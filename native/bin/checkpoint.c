@@ -128,8 +128,10 @@ static int obey(int connection)
 		failure = check_room(strtoull(words + strlen(SAVED_ROOM), NULL, 10));
 	else if (!strcmp(words, SAVED_KEEP))
 		failure = keep_file();
-	else
+	else {
+		saved_obey(connection, words);
 		return 0;
+	}
 	if (!failure)
 		(void)saved_report(connection, 0);
 	return failure;

@@ -92,6 +92,7 @@ static int obey(int connection)
 
 	if (!strncmp(words, SAVED_OPEN, strlen(SAVED_OPEN)))
 		return open_file(words + strlen(SAVED_OPEN));
+	saved_obey(connection, words);
 	if (!strncmp(words, SAVED_START, strlen(SAVED_START)) && !child) {
 		char *pid = words + strlen(SAVED_START), *move = strchr(pid, ' ');
 

@@ -4,6 +4,7 @@
 
 #include <endian.h>
 #include <errno.h>
+#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
@@ -40,6 +41,19 @@ int saved_follow(char **argv, struct local_frame *frame, int (*take)(int connect
 		status = take(connection);
 	while (status == SAVED_CONTINUES && !local_receive(connection, frame));
 	return status;
+}
+
+void saved_obey(int connection, const char *words)
+{
+	char byte;
+
+	if (!strncmp(words, SAVED_SHOW, strlen(SAVED_SHOW))) {
+		(void)dprintf(STDOUT_FILENO, "%s\n", words + strlen(SAVED_SHOW));
+	} else if (!strcmp(words, SAVED_PAUSE)) {
+		const bool continues = write(STDOUT_FILENO, "\n", 1) == 1 && read(STDIN_FILENO, &byte, 1) == 1;
+
+		(void)saved_report(connection, continues ? 0 : ECANCELED);
+	}
 }
 
 int saved_take(const struct local_frame *frame)

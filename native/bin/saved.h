@@ -12,6 +12,8 @@
 #define SAVED_ROOM "room "   /* and the number of bytes to come */
 #define SAVED_KEEP "keep"    /* the file is complete */
 #define SAVED_START "start " /* and a PID and a move: make the child to restore into */
+#define SAVED_SHOW "show "   /* and a line for the standard output; needs no report */
+#define SAVED_PAUSE "pause"  /* print an empty line, and wait for a byte of the standard input */
 
 enum { SAVED_FAILED = 1, SAVED_UNAVAILABLE = 69, SAVED_CONTINUES = -1 };
 
@@ -23,6 +25,8 @@ int saved_complain(int status, const char *what, const char *why);
 /* Sends the request, and calls `take` for each frame until that returns an exit status. Returns the
  * exit status, or SAVED_CONTINUES if ssid ends first. */
 int saved_follow(char **argv, struct local_frame *frame, int (*take)(int connection));
+/* Carries out an order that both programs know. */
+void saved_obey(int connection, const char *words);
 /* Takes a frame that concerns no file; returns the exit status, SAVED_CONTINUES before the end. */
 int saved_take(const struct local_frame *frame);
 

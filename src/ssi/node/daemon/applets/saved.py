@@ -10,27 +10,40 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import errno
+import functools
 import os
 import struct
 
+from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError, UsageError
 from ssi.node.daemon.applets.command import AppletParser, Invocation, command, parse_pid
 from ssi.node.daemon.applets.migrate import write_obstacles
 from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.restarts import check_file
-from ssi.node.migration.checkpoint.saved import Source
-from ssi.node.migration.checkpoint.saves import Save, Taken
+from ssi.node.migration.checkpoint.saved import SavedProcess, Source
+from ssi.node.migration.checkpoint.saves import ListSaveObstacles, Save, Taken
 from ssi.node.userland.local import LocalRequest, Output
 
 PIECE = 2**20
 _RESULT = struct.Struct("<I")
+_PAUSE = (
+    "before the process goes on, print the files that it can write as lines of JSON, then an empty "
+    "line, and wait for a line of input"
+)
 
 
 def _add_checkpoint_arguments(parser: AppletParser) -> None:
-    parser.usage = "checkpoint [-k] [-t] PID FILE\n       checkpoint --check [-t] PID"
+    parser.usage = (
+        "checkpoint [-k] [-t] [--locks] [--pause] PID FILE\n"
+        "       checkpoint --check [-t] [--locks] PID"
+    )
     parser.add_argument("-k", "--kill", action="store_true", help="kill the process once saved")
     parser.add_argument("-t", "--tree", action="store_true", help="save its descendants too")
     parser.add_argument("--check", action="store_true", help="only list the obstacles to saving")
+    parser.add_argument(
+        "--locks", action="store_true", help="save file locks too, for `restart` to take again"
+    )
+    parser.add_argument("--pause", action="store_true", help=_PAUSE)
     parser.add_argument("pid", metavar="PID", help="a process of any node")
     parser.add_argument("file", metavar="FILE", nargs="?", help="on the node of this command")
 
@@ -45,15 +58,26 @@ async def _checkpoint(call: Invocation) -> int:
     options, request, output = call.options, call.request, call.output
     pid, caller = parse_pid(options.pid), request.read_caller()
     if options.check:
-        found = await call.space.saves.ask(pid, caller, is_tree=options.tree)
+        found = await call.space.saves.ask(
+            ListSaveObstacles(pid, caller, options.tree, options.locks)
+        )
         return await write_obstacles(output, pid, found, "be saved")
     if not options.file:
         raise UsageError("into which file?", hint="checkpoint --help")
     await _order(request, output, f"open {options.file}")
-    async with call.space.saves.take(Save(pid, caller, options.kill, options.tree)) as taken:
+    save = Save(pid, caller, options.kill or options.pause, options.tree, options.locks)
+    async with call.space.saves.take(save) as taken:
+        ends_early = options.pause and not options.kill
+        if options.pause:
+            size = sum(path.stat().st_size for path in taken.directory.iterdir())
+            await _order(request, output, f"room {size}")
+            await _pause(request, output, taken.saved)
+        if ends_early:
+            await taken.end(kill=False)
         await _write(taken, request, output)
         await _order(request, output, "keep")
-        await taken.end(kill=options.kill)
+        if not ends_early:
+            await taken.end(kill=options.kill)
     return 0
 
 
@@ -61,6 +85,14 @@ def _add_restart_arguments(parser: AppletParser) -> None:
     parser.add_argument(
         "--check", action="store_true", help="only check FILE, and the files that the process needs"
     )
+    parser.add_argument(
+        "--restored",
+        metavar="PATH",
+        action="append",
+        default=[],
+        help="accept a copy of the process's file PATH; with --check, leave PATH out",
+    )
+    parser.add_argument("--pause", action="store_true", help=_PAUSE)
     parser.add_argument("file", metavar="FILE", help="a file that `checkpoint` has written")
 
 
@@ -79,12 +111,14 @@ async def _restart(call: Invocation) -> int:
         return await _receive_result(request)
 
     output.order(os.fsencode(f"open {options.file}"))
+    restored = set(options.restored)
+    pause = functools.partial(_pause, request, output) if options.pause else None
     source = Source(request.inbox.receive_input)
     try:
         if options.check:
-            await check_file(source, request.read_caller())
+            await check_file(source, request.read_caller(), restored)
         else:
-            await call.space.restarts.restart(source, request.read_caller(), start)
+            await call.space.restarts.restart(source, request.read_caller(), start, restored, pause)
     except SsiError as error:
         await output.error(f"restart: {options.file}: {error}\n")
         if error.hint:
@@ -104,6 +138,20 @@ async def _write(taken: Taken, request: LocalRequest, output: Output) -> None:
         with (taken.directory / image.name).open("rb") as file:
             while data := file.read(PIECE):
                 await output.write(data)
+
+
+async def _pause(request: LocalRequest, output: Output, saved: SavedProcess) -> None:
+    """Name the files that held processes can write, and wait until the caller lets them go on."""
+    found: dict[str, tuple[bool, bool]] = {}
+    for belongings in saved.members.values():
+        mapped = {file for _, _, file in belongings.mappings}
+        for file in (one for one in belongings.list_named() if one.writable):
+            appends, is_mapped = found.get(file.path, (True, False))
+            found[file.path] = appends and file.appends, is_mapped or file in mapped
+    for path, (appends, is_mapped) in found.items():
+        line = wire.encode({"path": path, "appends": appends, "is_mapped": is_mapped})
+        output.order(b"show " + line.rstrip())
+    await _order(request, output, "pause")
 
 
 async def _order(request: LocalRequest, output: Output, words: str) -> None:

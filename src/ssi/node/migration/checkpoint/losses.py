@@ -28,6 +28,14 @@ def find_losses(inside: Insiders, fifos: Collection[str]) -> Iterator[str]:
             yield from (f"its descendant {pid}: {one}" for one in _find_own(pid, inside, fifos))
 
 
+def find_locks(inside: Insiders) -> Iterator[str]:
+    """Yield the locks, which protect their files no longer when the saved processes have ended."""
+    for pid in inside.pids:
+        whose = "" if pid == inside.first else f"its descendant {pid}: "
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            yield from (f"{whose}the process holds a lock of {one.path}" for one in list_locks(pid))
+
+
 def _find_own(pid: int, inside: Insiders, fifos: Collection[str]) -> Iterator[str]:
     for child in () if inside.is_tree else list_children(pid):
         yield f"the process has a child, process {child}, which would not be saved"
@@ -37,8 +45,6 @@ def _find_own(pid: int, inside: Insiders, fifos: Collection[str]) -> Iterator[st
                 yield f"descriptor {fd} is {what}"
     with contextlib.suppress(FileNotFoundError):
         yield from _find_deleted(pid, inside)
-    for lock in list_locks(pid):
-        yield f"the process holds a lock of {lock.path}"
 
 
 def _describe(pid: int, fd: int, target: str, inside: Insiders) -> str:

@@ -114,11 +114,14 @@ def _check_credentials(
 # -- restart: files ------------------------------------------------------------------------------
 
 
-async def check_files(members: Iterable[Belongings], caller: Caller) -> None:
+async def check_files(
+    members: Iterable[Belongings], caller: Caller, skipped: Collection[str] = ()
+) -> None:
     """Refuse unless `caller` can open each file by its path, as the processes have it open."""
     if is_like_ssid(caller):
         return
-    wanted = dict.fromkeys(access for one in members for access in _list_accesses(one))
+    accesses = (access for one in members for access in _list_accesses(one))
+    wanted = dict.fromkeys((file, mode) for file, mode in accesses if file.path not in skipped)
 
     def check() -> None:
         for file, mode in wanted:

@@ -18,7 +18,7 @@ import os
 import platform
 import secrets
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
 from pathlib import Path
 
 from ssi.common.errors import Denied, NodeLost
@@ -64,10 +64,14 @@ logger = logging.getLogger(__name__)
 READY_S = 120.0
 ENDED_S = 3.0
 AGAIN_S = 0.1
+LOCKS_S = 10.0
 STANDARD = 3
 
 Start = Callable[[int, str], Awaitable[int]]
 """Has `restart` make a child with a PID, to become the process of a move; returns an errno."""
+
+OnHeld = Callable[[SavedProcess], Awaitable[None]]
+"""Is called before the restored processes run; they are killed if it raises SsiError."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -83,6 +87,9 @@ class _Restart(Progress):
     """The processes whose PIDs belong to other nodes."""
     tasks: list[Watched] = dataclasses.field(default_factory=list)
     """CRIU and its forks, which would wait for ever for a first process that is killed."""
+    takers: list[Watched] = dataclasses.field(default_factory=list)
+    """The helpers that wait for the processes' locks (ssi.node.migration.files.locks)."""
+    on_held: OnHeld | None = None
     stage: enum.IntEnum = dataclasses.field(default=ArrivalStage.COMES, kw_only=True)
 
     @property
@@ -101,8 +108,11 @@ class _Restart(Progress):
         if question == Question.HOME and number == self.pid and parent_of(asker) == self.caller.pid:
             program = criu.restore(self.directory, self.pid, is_tree=self.saved.is_tree)
             return make_criu(program, self.directory)
-        if question in {Question.CRIU, Question.FORKED}:
-            self.tasks.append(Watched(asker))
+        if question in {Question.CRIU, Question.FORKED, Question.LOCK}:
+            if question == Question.LOCK:
+                self.takers.append(Watched(number))
+            else:
+                self.tasks.append(Watched(asker))
             return PluginAnswer(Verdict.CONTINUE)
         if question == Question.READY:
             self.reach(ArrivalStage.READY)
@@ -135,8 +145,15 @@ class Restarts:
         self._commons = equipment.commons
         ics.serve(FindOccupant.answered_by(foreign.pass_on(self._answer_occupant)))
 
-    async def restart(self, source: Source, caller: Caller, start: Start) -> None:
-        """Restart a saved process; raises SsiError with the reason for a failure."""
+    async def restart(
+        self,
+        source: Source,
+        caller: Caller,
+        start: Start,
+        restored: Collection[str] = (),
+        on_held: OnHeld | None = None,
+    ) -> None:
+        """Restart a saved process, whose files `restored` may be copies; raises SsiError."""
         saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
         permissions.check_saved(saved, caller)
         permissions.check_can_restore(caller)
@@ -148,7 +165,8 @@ class Restarts:
         capacity.check(saved.pages)
         try:
             async with capacity.directory(secrets.token_hex(16)) as directory:
-                restart = _Restart(saved, caller, directory)
+                saved = await asyncio.to_thread(_accept_copies, saved, restored)
+                restart = _Restart(saved, caller, directory, on_held=on_held)
                 await files.receive_images(source, saved, directory)
                 restart.copies = Copies(directory) if saved.is_tree else None
                 opened = contextlib.ExitStack()
@@ -215,7 +233,8 @@ class Restarts:
             for body in restart.bodies:
                 await self._begin(body)
         except BaseException:
-            for task in restart.tasks if restart.stage < ArrivalStage.READY else ():
+            tasks = restart.tasks if restart.stage < ArrivalStage.READY else []
+            for task in tasks + restart.takers:
                 task.kill()
             restart.reach(ArrivalStage.ENDS)
             for body in restart.bodies:
@@ -225,7 +244,7 @@ class Restarts:
         else:
             restart.reach(ArrivalStage.CONTINUES)
         finally:
-            for task in restart.tasks:
+            for task in restart.tasks + restart.takers:
                 task.close()
             del self._barrier.moves[restart.directory.name]
             self._locator.end_transit(restart)
@@ -243,6 +262,9 @@ class Restarts:
                 await restart.copies.close()
         for pid in restart.saved.members:
             await self._check_held(restart, pid)
+        await _wait_for_locks(restart)
+        if restart.on_held:
+            await restart.on_held(restart.saved)
         for one in restart.saved.descendants:
             if one.stops:
                 restore_stops(one.pid, one.stops, is_placeholder=one.stops.is_stopped)
@@ -301,14 +323,30 @@ class Restarts:
         self._locator.bodies.apply(body, life.on_orphan)
 
 
-async def check_file(source: Source, caller: Caller) -> None:
+async def _wait_for_locks(restart: _Restart) -> None:
+    """Raise CannotMove unless the restored processes soon have their locks again."""
+    taken = asyncio.gather(*(taker.ended.wait() for taker in restart.takers))
+    if not await wait_at_most(LOCKS_S, taken):
+        raise CannotMove("another process holds a lock that the saved process had")
+
+
+def _accept_copies(saved: SavedProcess, paths: Collection[str]) -> SavedProcess:
+    descendants = [
+        dataclasses.replace(one, belongings=one.belongings.accept_copies(paths))
+        for one in saved.descendants
+    ]
+    first = saved.belongings.accept_copies(paths)
+    return dataclasses.replace(saved, belongings=first, descendants=descendants)
+
+
+async def check_file(source: Source, caller: Caller, skipped: Collection[str] = ()) -> None:
     """Raise SsiError if no node could restart a checkpoint; Denied if only rights are wrong."""
     saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
     try:
         permissions.check_saved(saved, caller)
         await files.receive_images(source, saved, None)
-        await asyncio.to_thread(belongings.find_sizes, *saved.members.values())
-        await permissions.check_files(saved.members.values(), caller)
+        await asyncio.to_thread(belongings.find_sizes, *saved.members.values(), skipped=skipped)
+        await permissions.check_files(saved.members.values(), caller, skipped)
     except CannotMove as error:
         if error.number == errno.EPERM:
             raise Denied(str(error)) from error

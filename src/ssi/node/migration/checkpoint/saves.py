@@ -27,7 +27,7 @@ from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Request, Stream
 from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.checkpoint import nameless
-from ssi.node.migration.checkpoint.losses import find_losses, is_terminal
+from ssi.node.migration.checkpoint.losses import find_locks, find_losses, is_terminal
 from ssi.node.migration.checkpoint.permissions import check_readable, read_permitted
 from ssi.node.migration.checkpoint.saved import SavedDescendant, SavedProcess
 from ssi.node.migration.criu import rewrite
@@ -61,7 +61,7 @@ _ABOUT = "about.img"
 
 
 class ListSaveObstacles(ListObstacles, kind="save-obstacles"):
-    pass
+    with_locks: bool = False
 
 
 class Save(Request[None], kind="save"):
@@ -71,6 +71,7 @@ class Save(Request[None], kind="save"):
     caller: Caller
     hold: bool
     is_tree: bool = False
+    with_locks: bool = False
 
 
 class Size(Record):
@@ -114,16 +115,19 @@ class Saves:
             ListSaveObstacles.answered_by(foreign.pass_on(self._answer_obstacles)),
         )
 
-    async def ask(self, pid: int, caller: Caller, *, is_tree: bool) -> Sequence[str]:
+    async def ask(self, request: ListSaveObstacles) -> Sequence[str]:
         """Return the obstacles of a process on any node; raises CannotMove if the inquiry fails."""
-        return (await ask_about(self._foreign, ListSaveObstacles(pid, caller, is_tree))).obstacles
+        return (await ask_about(self._foreign, request)).obstacles
 
     async def _answer_obstacles(self, request: ListSaveObstacles) -> Reply:
         inside = Insiders(request.pid, is_tree=request.is_tree)
-        return Reply(obstacles=await self._find(inside, request.caller))
+        return Reply(obstacles=await self._find(inside, request))
 
-    async def _find(self, inside: Insiders, caller: Caller, tracer: int = 0) -> list[str]:
+    async def _find(
+        self, inside: Insiders, request: Save | ListSaveObstacles, tracer: int = 0
+    ) -> list[str]:
         """Return the obstacles of local processes; raises ProcessLookupError, or CannotMove."""
+        caller = request.caller
         await check_readable(inside.first, caller)
         for pid in inside.pids[1:]:
             try:
@@ -135,7 +139,8 @@ class Saves:
         def list_losses() -> list[str]:
             for pid in inside.pids if tracer else ():
                 positions.refresh_all(pid)
-            return list(find_losses(inside, self._commons.list_fifos(inside)))
+            locks = () if request.with_locks else find_locks(inside)
+            return [*find_losses(inside, self._commons.list_fifos(inside)), *locks]
 
         found = await self._obstacles.find_among(inside, to_leave=False, tracer=tracer)
         return found or await asyncio.to_thread(list_losses)
@@ -204,14 +209,14 @@ class Saves:
         await check_readable(pid, caller)
         inside = Insiders(pid, is_tree=request.is_tree)
         await self._dumps.make_all_ready(inside.pids)
-        if found := await self._find(inside.look_again(), caller):
+        if found := await self._find(inside.look_again(), request):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
         await call.send(Size(await asyncio.to_thread(count_copied, inside.pids)))
         place = await call.receive(landing.Address)
         if place is None:
             raise ProtocolError("a save without a port for the images")
         dump = self._dumps.load(pid, is_tree=request.is_tree)
-        dump.prepare = functools.partial(self._inspect_frozen, dump, caller)
+        dump.prepare = functools.partial(self._inspect_frozen, dump, request)
         try:
             with await landing.connect(self._locator.node, call.node, place) as connection:
                 dump.begin(connection)
@@ -231,10 +236,10 @@ class Saves:
         finally:
             await self._dumps.end(dump)
 
-    async def _inspect_frozen(self, dump: Dump, caller: Caller) -> None:
+    async def _inspect_frozen(self, dump: Dump, request: Save) -> None:
         """Repeat the checks, as the process has run since; raises CannotMove."""
         inside = Insiders(dump.pid, is_tree=dump.is_tree)
-        if found := await self._find(inside, caller, dump.criu.pid):
+        if found := await self._find(inside, request, dump.criu.pid):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
 
     def _describe(self, dump: Dump) -> SavedProcess:

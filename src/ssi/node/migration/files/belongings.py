@@ -9,6 +9,8 @@ and held. A file's handle (name_to_handle_at) is unique, even when the inode is 
 from __future__ import annotations
 
 import bisect
+import contextlib
+import dataclasses
 import errno
 import os
 import stat
@@ -18,6 +20,7 @@ from pathlib import Path
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, Natural, Record
+from ssi.node.base.smallfiles import read_bytes
 from ssi.node.base.surviving import surviving
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import kernelfiles
@@ -37,7 +40,7 @@ class NamedFile(Record):
     size: Natural
     changed_ns: Natural
     writable: bool = False
-    """The process has opened the file for writing."""
+    """The process has opened the file for writing, or has a shared mapping that may write."""
     appends: bool = False
 
 
@@ -131,6 +134,23 @@ class Belongings(Record):
             if file and not file.identity.startswith("device"):
                 yield file
 
+    def accept_copies(self, paths: Collection[str]) -> Belongings:
+        """Return the belongings with the files that have these paths now; raises OSError."""
+
+        def renew(file: NamedFile) -> NamedFile:
+            if file.path in paths and not file.identity.startswith("device"):
+                with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+                    identity = identify(_locate(file.path), follow=False)
+                    return dataclasses.replace(file, identity=identity)
+            return file
+
+        return Belongings(
+            renew(self.program),
+            renew(self.directory),
+            {fd: file and renew(file) for fd, file in self.descriptors.items()},
+            [(begin, end, file and renew(file)) for begin, end, file in self.mappings],
+        )
+
     def check_restored(self, now: Belongings, others: Collection[int]) -> None:
         """Raise CannotMove unless the restored process has the files of the saved process.
 
@@ -161,9 +181,14 @@ def _read_descriptors(pid: int) -> Iterator[tuple[int, NamedFile | None]]:
 
 
 def _read_mappings(pid: int) -> Iterator[Mapping_]:
+    lines = map(bytes.split, read_bytes(f"/proc/{pid}/maps").splitlines())
+    shared = {int(words[0].partition(b"-")[0], 16) for words in lines if words[1].endswith(b"s")}
     for name in os.listdir(f"/proc/{pid}/map_files"):
-        begin, end = name.split("-")
-        yield int(begin, 16), int(end, 16), _read_file(pid, f"map_files/{name}")
+        begin, end = (int(word, 16) for word in name.split("-"))
+        link = f"map_files/{name}"
+        # The link has the mode with which the file was opened.
+        may_write = begin in shared and os.lstat(f"/proc/{pid}/{link}").st_mode & stat.S_IWUSR
+        yield begin, end, _read_file(pid, link, os.O_RDWR if may_write else os.O_RDONLY)
 
 
 def _locate(path: str) -> str:
@@ -176,13 +201,15 @@ def _locate(path: str) -> str:
     return f"{SYSROOT}{path}"
 
 
-def find_sizes(*belongings: Belongings) -> dict[str, int]:
+def find_sizes(*belongings: Belongings, skipped: Collection[str] = ()) -> dict[str, int]:
     """Return how long each file is that may have become longer since; raises CannotMove.
 
     A file that was open for writing may have grown; all other files must be unchanged.
     """
     sizes: dict[str, int] = {}
     for file in dict.fromkeys(file for its in belongings for file in its.list_named()):
+        if file.path in skipped:
+            continue
         there = _locate(file.path)
         with surviving("look at a saved process's file", errno.ENOENT, errno.ENOTDIR):
             status = Path(there).lstat()
