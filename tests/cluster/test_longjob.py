@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 
 import pytest
@@ -11,6 +10,7 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import started
 from support.jobs import AWAIT, Desk
+from support.longjobs import LongJob
 
 # Each line has the secret of its start, and a part that no repetition has again.
 COUNT = """
@@ -35,24 +35,7 @@ def cluster(own):
     return own
 
 
-class LongJob(Desk):
-    def __init__(self, cluster, script, options="", before="true"):
-        super().__init__(cluster, 2)
-        self.run(2, f"{before}; longjob --every 2s {options} job sh -c {shlex.quote(script)}")
-
-    def look(self):
-        return json.loads(self.run(1, "longjob --status --json job"))
-
-    def wait_saved(self):
-        def read():
-            return self.try_run(1, "stat -c %y job/checkpoint").out
-
-        before = read()
-        wait_until(lambda: read() not in {"", before}, "a new checkpoint is there")
-
-    def wait_logged(self, text):
-        wait_until(lambda: text in self.try_run(1, "cat job/log").out, f"the log says {text}")
-
+class CountingJob(LongJob):
     def finish_counting(self):
         assert self.try_run(1, "touch go; longjob --wait job").status == 7
         lines = self.run(1, "cat job/output").splitlines()
@@ -65,7 +48,7 @@ class LongJob(Desk):
 
 @pytest.mark.short
 def test_a_job_survives_its_node(cluster):
-    job = LongJob(cluster, COUNT, "--own own --append shared")
+    job = CountingJob(cluster, COUNT, "--own own --append shared")
     for number in range(2):
         job.wait_saved()
         job.run(1, f"echo other {number} >>shared")
@@ -80,7 +63,7 @@ def test_a_job_survives_its_node(cluster):
 
 
 def test_a_job_survives_a_drain_a_stop_and_a_restart_of_the_cluster(cluster):
-    job = LongJob(cluster, COUNT, "--own own")
+    job = CountingJob(cluster, COUNT, "--own own")
     for node in 2, 1:
         job.wait_saved()
         for verb in "drain", "uncordon":
@@ -99,7 +82,7 @@ def test_a_job_survives_a_drain_a_stop_and_a_restart_of_the_cluster(cluster):
 
 
 def test_a_damaged_checkpoint_is_reported_and_the_one_before_serves(cluster):
-    job = LongJob(cluster, COUNT, "--own own")
+    job = CountingJob(cluster, COUNT, "--own own")
     job.wait_saved()
     job.run(1, "longjob --stop job; truncate -s -1 job/checkpoint; longjob --resume job")
     job.wait_logged("a checkpoint is void")
@@ -167,7 +150,7 @@ def test_a_job_has_the_setting_and_only_the_rights_of_its_user(cluster):
 
 
 def test_neither_a_kill_nor_a_chmod_costs_the_checkpoints(cluster):
-    job = LongJob(cluster, f"echo $$ >pid; {COUNT}", "--own own")
+    job = CountingJob(cluster, f"echo $$ >pid; {COUNT}", "--own own")
     job.wait_saved()
     assert (
         job.try_run(1, "kill -- -$(($(ps -o pgid= $(cat pid)))); longjob --wait job").status == 143
@@ -177,3 +160,110 @@ def test_neither_a_kill_nor_a_chmod_costs_the_checkpoints(cluster):
     job.run(1, "chmod -x own; longjob --stop job; longjob --resume job")
     job.finish_counting()
     assert job.run(1, "grep -c beginning job/log") == "1\n"
+
+
+def test_a_checkpoint_without_an_undo_log_resumes(cluster):
+    """Earlier releases have left such directories."""
+    job = CountingJob(cluster, COUNT, "--own own")
+    job.wait_saved()
+    job.run(1, "longjob --stop job; rm -r job/changes")
+    job.run(1, """sed -i 's/,"input_offset".*}/}/' job/job; longjob --resume job""")
+    job.wait_logged("an earlier release has saved the job")
+    job.wait_saved()
+    job.finish_counting()
+
+
+# -- the standard input ----------------------------------------------------------------------------
+
+READ = f"read first; echo $first; {AWAIT}; cksum"
+
+
+@pytest.mark.parametrize(
+    "feed",
+    [
+        "exec <input; read skipped;",
+        "cat input |",
+        "(sleep 3; seq 200000) |",
+        "onnode 1 cat input |",
+    ],
+)
+def test_a_job_reads_its_input_also_after_a_resume(cluster, feed):
+    job = LongJob(cluster, READ, before="seq 1000 >input", every="1h", feed=feed)
+    job.save_now()
+    job.run(1, "mv input gone; seq 1000 >input")
+    assert job.finish() == job.run(2, f"{feed} nohup sh -c {shlex.quote(READ)} | cat")
+
+
+def test_a_job_leaves_a_pipe_that_it_does_not_read_to_the_caller(cluster):
+    loop = "while read name; do longjob $name true; longjob --wait $name; echo $name; done"
+    feed = "(echo a; echo b; until [ -e b/status ]; do sleep 0.3; done; echo c)"
+    assert Desk(cluster, 2).run(2, f"{feed} | {loop}") == "a\nb\nc\n"
+
+
+def test_a_job_ignores_a_terminal(cluster):
+    desk = Desk(cluster, 2)
+    desk.run(2, "script -qec 'longjob job wc -c' /dev/null; longjob --wait job")
+    assert desk.run(2, "cat job/output") == "0\n"
+
+
+def test_a_job_fails_if_its_input_ends_with_its_node(cluster):
+    feed = "(seq 10; exec sleep 1000) |"
+    reads, ignores = (LongJob(cluster, one, feed=feed) for one in (READ, AWAIT))
+    for job in reads, ignores:
+        job.wait_for_file("ready")
+        job.wait_saved()
+    cluster.crash(2)
+    assert reads.try_run(1, "touch go; longjob --wait job").status == 74
+    assert "input was cut off" in reads.read_log()
+    ignores.finish()
+
+
+# -- a job that cannot be saved --------------------------------------------------------------------
+
+WATCHES = "python3 -c " + shlex.quote(
+    "import ctypes, os, time\nctypes.CDLL(None).inotify_init()\nprint('begun', flush=True)\n"
+    "while not os.path.exists('go'): time.sleep(0.3)"
+)
+
+
+def start_unsavable(cluster):
+    job = LongJob(cluster, WATCHES, every="1h")
+    wait_until(lambda: job.try_run(1, "cat job/output").out, "the job has its obstacle")
+    return job
+
+
+def test_a_stop_loses_work_only_with_force(cluster):
+    job = start_unsavable(cluster)
+    result = job.try_run(1, "longjob --stop job")
+    assert (result.status, job.look()["state"]) == (1, "running")
+    assert "(inotify); it keeps running\nlongjob: hint: with --force" in result.err
+    result = job.try_run(1, "longjob --stop --force job")
+    assert (result.status, job.look()["state"]) == (0, "stopped")
+    assert "the work since its last checkpoint is lost" in result.err
+
+
+def test_a_drain_leaves_a_job_that_cannot_be_saved_and_names_it(cluster):
+    job, other = start_unsavable(cluster), LongJob(cluster, AWAIT, every="1h")
+    for words in ["--check"], []:
+        result = cluster.try_run(1, "cluster", "drain", *words, "2")
+        (line,) = (one for one in result.out.splitlines() if one.startswith("blocks"))
+        assert f"long job {job.directory}/job of user 4242: it cannot be saved" in line
+        assert "inotify" in line
+        assert f"restarts service long job {other.directory}/job" in result.out
+        assert result.status == 1
+    assert (job.look()["node"], other.look()["node"]) == (2, 1)
+    cluster.run(1, "cluster", "uncordon", "2")
+    for one in job, other:
+        one.finish()
+        assert one.read_log().count("beginning") == 1
+
+
+def test_a_shutdown_names_the_jobs_that_lose_work(cluster):
+    job, other = start_unsavable(cluster), LongJob(cluster, AWAIT, every="1h")
+    said = cluster.try_run(1, "clusternode_shutdown", "2").err
+    assert f"long job {job.directory}/job of user 4242 is not saved" in said
+    assert f"{other.directory}/job" not in said
+    assert job.finish() == "begun\n"
+    assert "the work since the start will be repeated" in job.read_log()
+    other.finish()
+    assert other.read_log().count("beginning") == 1

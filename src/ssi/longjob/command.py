@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import argparse
+import dataclasses
 import json
 import os
 import shlex
@@ -17,6 +18,7 @@ from ssi.common import wire
 from ssi.common.durations import SECOND_US, parse_duration_us
 from ssi.common.errors import SsiError, UsageError
 from ssi.longjob.directory import Job, JobDirectory, store, sync_path
+from ssi.longjob.stdin import Input
 
 POLL_S = 1.0
 LOG_LINES = 10
@@ -24,7 +26,7 @@ LOG_LINES = 10
 _ACTIONS = {
     "status": "show the job's state, its last checkpoint and its log",
     "wait": "wait for the job's end, and exit with its status",
-    "stop": "save the job, and stop it",
+    "stop": "save the job, and stop it; if it cannot be saved, it keeps running",
     "resume": "let a stopped or failed job go on",
 }
 
@@ -33,10 +35,11 @@ def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="longjob",
         usage="longjob [--every TIME] [--own FILE]... [--append FILE] DIRECTORY COMMAND...\n"
-        "       longjob --status [--json] | --wait | --stop | --resume DIRECTORY",
+        "       longjob --status [--json] | --wait | --stop [--force] | --resume DIRECTORY",
         description="Run COMMAND in the background, and save it with its descendants every so "
         "often. After its node's death or a restart of the cluster, the job goes on from its last "
-        "checkpoint. Its output goes to DIRECTORY/output.",
+        "checkpoint, with its files as they were then. It reads this command's standard input, "
+        "unless that is a terminal. Its output goes to DIRECTORY/output.",
         allow_abbrev=False,
     )
     parser.add_argument("--every", metavar="TIME", help="such as 30s or 2h (default: 10m)")
@@ -58,6 +61,11 @@ def make_parser() -> argparse.ArgumentParser:
             f"--{name}", dest="action", action="store_const", const=name, help=text
         )
     parser.add_argument("--json", action="store_true", help="with --status: print JSON")
+    parser.add_argument(
+        "--force",
+        action="store_true",
+        help="with --stop: also stop a job that cannot be saved, and lose its latest work",
+    )
     parser.add_argument("directory", metavar="DIRECTORY", help="new, or empty, for a new job")
     parser.add_argument("command", metavar="COMMAND", nargs=argparse.REMAINDER)
     return parser
@@ -114,16 +122,18 @@ def _begin(directory: JobDirectory, options: argparse.Namespace) -> None:
     if any(path.iterdir()):
         raise SsiError(f"{path} is not empty", hint="each job needs a directory of its own")
     job = _describe_job(directory, options)
-    store(directory.job, wire.encode(job))
-    sync_path(path.parent)
-    os.umask(job.umask)
-    directory.output.touch()
     try:
+        job = dataclasses.replace(job, input_offset=Input(directory).take(), has_undo_log=True)
+        store(directory.job, wire.encode(job))
+        sync_path(path.parent)
+        os.umask(job.umask)
+        directory.output.touch()
         directory.ask_slot("add")
-    except SsiError:
+    except (OSError, SsiError):
         if not directory.ask_slot("show") and not directory.log.exists():
-            directory.job.unlink()
-            directory.output.unlink()
+            Input(directory).remove()
+            directory.job.unlink(missing_ok=True)
+            directory.output.unlink(missing_ok=True)
         raise
 
 
@@ -158,6 +168,18 @@ def _wait(directory: JobDirectory) -> int:
     return directory.read_status() or 0
 
 
+def _stop(directory: JobDirectory, *, force: bool) -> None:
+    if answer := directory.ask_slot("stop"):
+        reason = f"the job cannot be saved: {answer['refusal']}"
+        if not force:
+            raise SsiError(
+                f"{reason}; it keeps running",
+                hint="with --force it stops, and loses the work since its last checkpoint",
+            )
+        directory.ask_slot("kill")
+        sys.stderr.write(f"longjob: {reason}; the work since its last checkpoint is lost\n")
+
+
 def _resume(directory: JobDirectory) -> None:
     directory.read_job(os.geteuid())
     if _find_state(directory)[0] == "ended":
@@ -169,6 +191,8 @@ def _resume(directory: JobDirectory) -> None:
 
 def _run(options: argparse.Namespace) -> int:
     directory = JobDirectory(Path(options.directory).resolve())
+    if options.force and options.action != "stop":
+        raise UsageError("only --stop takes --force")
     if not options.action:
         _begin(directory, options)
     elif options.command or options.every or options.own or options.append:
@@ -182,7 +206,7 @@ def _run(options: argparse.Namespace) -> int:
     elif options.action == "wait":
         return _wait(directory)
     elif options.action == "stop":
-        directory.ask_slot("stop")
+        _stop(directory, force=options.force)
     else:
         _resume(directory)
     return 0

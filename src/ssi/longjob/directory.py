@@ -18,6 +18,8 @@ from ssi.common.errors import SsiError
 from ssi.common.tools import BIN
 from ssi.common.wire import Message, Natural, Record
 
+Verb = Literal["add", "show", "stop", "kill", "forget", "request", "answer"]
+
 
 class Job(Record):
     """What the user has asked for."""
@@ -32,6 +34,10 @@ class Job(Record):
     """The files to which only the job appends, with their sizes before its start."""
     shared: str
     """A file that gets the job's output beside the lines of others; may be empty."""
+    input_offset: Natural = 0
+    """Where the job begins to read DIRECTORY/input."""
+    has_undo_log: bool = False
+    """False for a job of an earlier release, whose checkpoint resumes on the files as they are."""
 
 
 def sync_path(path: Path) -> None:
@@ -66,6 +72,8 @@ class JobDirectory:
         self.fresh = path / "checkpoint.new"
         self.undone = path / "undone"
         self.published = path / "published"
+        self.changes = path / "changes"
+        self.input = path / "input"
 
     def check_private(self) -> None:
         """Raise SsiError if another user could make root's keeper write through a link."""
@@ -101,12 +109,19 @@ class JobDirectory:
             sync_path(self.log)
         subprocess.run([f"{BIN}/logger", "-t", "longjob", f"{self.path}: {text}"], check=False)
 
-    def ask_slot(self, verb: Literal["add", "show", "stop", "forget"]) -> Message | None:
+    def ask_slot(self, verb: Verb, *more: str) -> Message | None:
         """Have ssid act on the job's slot; "show" returns the slot, if there is one."""
         owner = self.job.stat().st_uid if self.job.exists() else os.geteuid()
-        words = "longjob-slot", verb, str(owner), os.fspath(self.path)
-        done = subprocess.run(["/usr/lib/ssi/command", *words], capture_output=True, check=False)
+        words = "longjob-slot", "--", verb, str(owner), os.fspath(self.path), *more
+        done = subprocess.run(
+            ["/usr/lib/ssi/command", *words],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            check=False,
+        )
         if done.returncode:
-            raise SsiError(os.fsdecode(done.stderr).strip().replace("longjob-slot: ", ""))
+            text = os.fsdecode(done.stderr).strip().replace("longjob-slot: ", "")
+            reason, _, hint = text.partition("\nhint: ")
+            raise SsiError(reason, hint=hint or None)
         slot: Message | None = json.loads(done.stdout or "null")
         return slot

@@ -7,35 +7,16 @@ append to is never cut: it gets only the output that no resumption will write ag
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
 
 from ssi.common import wire
-from ssi.common.wire import Natural, Record, Value
+from ssi.common.wire import Natural, Record
 from ssi.longjob.directory import JobDirectory, store, sync_path
 
 PIECE = 2**20
-
-
-class Head(Value):
-    """What a checkpoint says of its family (ssi.node.migration.checkpoint.saved)."""
-
-    pid: int
-    appended: Mapping[str, int]
-    """The sizes of the files that were open for appending."""
-
-
-def read_head(checkpoint: Path) -> Head:
-    """Read a checkpoint that `restart --check` has accepted."""
-    with checkpoint.open("rb") as file:
-        file.readline()
-        head = json.loads(file.readline())
-    members = head, *head["descendants"]
-    files = (one for member in members for one in member["belongings"]["files"])
-    return Head(head["pid"], {one["path"]: one["size"] for one in files if one["appends"]})
 
 
 def has_grown(path: str, size: int) -> bool:

@@ -26,6 +26,7 @@ from ssi.node.daemon.applets.command import (
 from ssi.node.services.drain.ended import describe
 from ssi.node.services.init.events import wait_handled
 from ssi.node.services.init.inittab import FILE, propose_inittab, read_inittab
+from ssi.node.services.keepalive.longjobs import list_unsavable
 from ssi.node.services.units.orders import propose_enabled
 
 LEAVE_S = 120.0
@@ -114,6 +115,8 @@ async def _go_down(call: Invocation) -> int:
 
 
 async def _plan(call: Invocation, how: str, moment: float, text: str) -> None:
+    for line in await list_unsavable(call.cluster.state, call.ics):
+        await call.output.error(f"{line}; it will repeat the work since its last checkpoint\n")
     by = f"user {call.request.uid} on node{call.cluster.node}"
     shutdown = Shutdown(How(how), moment, by, text[:MAX_TEXT], ShutdownPhase.PLANNED)
     await call.cluster.commit(SetShutdown(shutdown), timeout_s=COMMIT_S)

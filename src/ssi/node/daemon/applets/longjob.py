@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import hashlib
 import json
 import os
@@ -13,12 +14,13 @@ from ssi.common.errors import Denied, SsiError
 from ssi.node.base.caller import Caller, read_limits
 from ssi.node.base.capabilities import Capability
 from ssi.node.cluster.state.program import KeptProgram
-from ssi.node.cluster.state.slots import Slot
+from ssi.node.cluster.state.slots import Instance, Slot
 from ssi.node.daemon.applets.command import AppletParser, Invocation, check_root, command
 from ssi.node.migration.checkpoint.permissions import check_can_restore
 from ssi.node.process.confinement import find_for_start
 from ssi.node.services.keepalive.config import LOGS
 from ssi.node.services.keepalive.listing import dump_slot
+from ssi.node.services.keepalive.longjobs import ANSWER_S, AskKeeper, FetchRequest, GiveAnswer
 from ssi.node.services.keepalive.registry import Registry
 from ssi.node.userland.accounts import find_account
 
@@ -34,9 +36,12 @@ _adding = asyncio.Lock()
 
 
 def _add_arguments(parser: AppletParser) -> None:
-    parser.add_argument("verb", choices=["add", "show", "stop", "forget"])
+    parser.add_argument(
+        "verb", choices=["add", "show", "stop", "kill", "forget", "request", "answer"]
+    )
     parser.add_argument("owner", type=int)
     parser.add_argument("directory")
+    parser.add_argument("refusal", nargs="?", default="")
 
 
 async def _check_gains_nothing(call: Invocation, caller: Caller) -> None:
@@ -80,6 +85,19 @@ async def _add(call: Invocation, registry: Registry, name: str) -> None:
     await registry.register([program], [Slot(program=name)], None)
 
 
+async def _converse(call: Invocation, job: Instance) -> dict[str, str]:
+    """Pass a request to a job's keeper, or the keeper's part to its ssid; return the result."""
+    ask = functools.partial(call.ics.ask, job.run.node, timeout_s=ANSWER_S)
+    name, verb = job.program.name, call.options.verb
+    if verb == "request":
+        return {"wanted": await ask(FetchRequest(name))}
+    if verb == "answer":
+        await ask(GiveAnswer(name, call.options.refusal))
+    elif verb == "stop" and (refusal := await ask(AskKeeper(name, "save"))):
+        return {"refusal": refusal}
+    return {}
+
+
 @command("longjob-slot", "Register, show or deregister a long job, for `longjob`.", _add_arguments)
 async def _longjob_slot(call: Invocation) -> int:
     options, registry = call.options, Registry(call.cluster)
@@ -95,8 +113,12 @@ async def _longjob_slot(call: Invocation) -> int:
         return 0
     if found and options.verb == "add":
         raise SsiError("the job runs already")
-    if found:
-        await registry.drop([found.slot.number], kill=options.verb == "stop")
+    if found and found.is_held and (result := await _converse(call, found)):
+        await call.output.write(json.dumps(result))
+    elif found and options.verb in {"stop", "kill", "forget"}:
+        # The job may have ended meanwhile, and another program may have its slot's number.
+        numbers = [slot.number for slot in registry.now.slots if slot.program == name]
+        await registry.drop(numbers, kill=options.verb != "forget")
     if options.verb == "add":
         async with _adding:
             await _add(call, registry, name)

@@ -19,6 +19,7 @@ from ssi.node.cluster.ics.ics import Ics, Stream
 from ssi.node.daemon.applets.command import AppletParser, Invocation, command
 from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, NodeOutcome, Reader
 from ssi.node.process.confinement import find_for_start
+from ssi.node.services.keepalive.longjobs import before_remote_command
 from ssi.node.userland.local import LocalRequest
 from ssi.node.userland.runner import (
     STDIN_WINDOW,
@@ -144,6 +145,7 @@ async def _onall(call: Invocation) -> int:
         raise SsiError("the current directory is gone", hint="go to another, as with `cd`")
     for loss in find_for_start(request.pid, call.space.locator.stand_ins.visitors, is_asked=True):
         raise Confined(f"the command would run unconfined: {loss}")
+    await before_remote_command(call.cluster, call.ics, request.pid)
     # RLIMIT_RTTIME holds the mark of a service (base/marks.py), which stays on this node.
     limits = read_limits(request.pid)[: 2 * resource.RLIMIT_RTTIME]
     caller, nice = request.read_caller(), os.getpriority(os.PRIO_PROCESS, request.pid)

@@ -35,6 +35,7 @@ from ssi.node.process.orders import (
 )
 from ssi.node.process.pins import pin_process
 from ssi.node.process.wiring import ProcessTable
+from ssi.node.services.keepalive.longjobs import before_remote_command
 from ssi.node.services.leveller.service import Leveller
 from ssi.node.userland.local import LocalRequest, Output
 from ssi.node.userland.runner import NOT_EXECUTABLE, NOT_FOUND, Piece, encoding
@@ -122,6 +123,7 @@ class Onnode:
         state = await self._cluster.wait_known()
         if not known:
             _check_start(request, node, state.view)
+            await before_remote_command(self._cluster, self._ics, request.pid)
         fields = self._kernel.read_stat(request.pid)
         ghost = known or self._ghosts.add(
             Ghost(

@@ -14,6 +14,7 @@ from ssi.node.cluster.state.view import Cordon, SetCordon
 from ssi.node.services.drain.things import Fate, Thing
 from ssi.node.services.engine import plan
 from ssi.node.services.init.demand import find_entry
+from ssi.node.services.keepalive import longjobs
 from ssi.node.services.keepalive.demand import is_displaced, list_workers
 from ssi.node.services.units import demand as units
 
@@ -39,7 +40,8 @@ def _judge_line(state: State, line: Entry, name: str, node: int) -> Thing | None
 def _judge_slot(state: State, run: Run) -> Thing | None:
     for one in state.services.list_instances(state.view):
         if one.run == run and one.program.spread is not Spread.EACH:
-            name = f"{one.program.path} (keepalive)"
+            program = one.program
+            name = longjobs.describe(program) if program.saves else f"{program.path} (keepalive)"
             if is_displaced(state, one):
                 first, *more = list_workers(state, one)
                 return Thing(Fate.RESTARTS, "service", name, node=0 if more else first)

@@ -12,7 +12,7 @@ import contextlib
 import dataclasses
 import functools
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 
 from ssi.common.errors import SsiError
 from ssi.common.wire import Natural
@@ -20,6 +20,8 @@ from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.state.runs import Run
+from ssi.node.cluster.state.services import Clear
 from ssi.node.cluster.state.view import Cordon
 from ssi.node.migration.obstacles.obstacles import LOOK_AGAIN_S, LOOKS
 from ssi.node.migration.space import ProcessSpace
@@ -31,6 +33,8 @@ from ssi.node.services.drain.families import list_heads
 from ssi.node.services.drain.survey import MAX_REASON, Survey
 from ssi.node.services.drain.things import Fate, Thing
 from ssi.node.services.init.events import wait_handled
+from ssi.node.services.keepalive import longjobs
+from ssi.node.services.keepalive.registry import Registry
 from ssi.node.services.leveller.service import Leveller
 
 logger = logging.getLogger(__name__)
@@ -62,6 +66,7 @@ class Drain:
         self._space = space
         self._leveller = leveller
         self._survey = Survey(cluster, space)
+        self._keepers = longjobs.Keepers(cluster, ics)
         self._turn = asyncio.Lock()
         cluster.before_up.insert(0, functools.partial(restore_cordons, cluster))
         ics.serve(DrainNode.answered_by(self._answer))
@@ -78,7 +83,9 @@ class Drain:
         heads = list_heads(await self._survey.list_work([caller]))
         families = [one for pid in heads if (one := await self._survey.judge_family(pid))]
         foreseen = plan.foresee(self._cluster.state, self._node)
-        services = plan.list_services(foreseen, self._node).values()
+        unsaved = await self._ask_jobs(plan.list_leaving(foreseen, self._node), "check")
+        held = plan.list_services(foreseen, self._node).items()
+        services = [unsaved.get(run.name, thing) for run, thing in held]
         moving = [one.pid for one in families if one.fate is Fate.MOVES]
         remains = await self._survey.list_remains(moving)
         return [*families, *await self._survey.list_roles(), *services, *remains]
@@ -141,10 +148,15 @@ class Drain:
             return [one for one in roles if one.fate is Fate.BLOCKS]
         self._check_wanted()
         leaving = plan.list_leaving(plan.foresee(cluster.state, node), node)
+        unsaved = await self._ask_jobs(leaving, "save")
+        leaving = {run: thing for run, thing in leaving.items() if run.name not in unsaved}
+        self._check_wanted()
         await set_cordon(cluster, node, Cordon(is_drained=True))
         for thing in *(one for one in roles if one.fate is Fate.MOVES), *leaving.values():
             await report(thing)
-        await cluster.changes.wait_for(lambda: not plan.list_leaving(cluster.state, node))
+        await cluster.changes.wait_for(
+            lambda: all(run.name in unsaved for run in plan.list_leaving(cluster.state, node))
+        )
         await cluster.changes.wait_within(
             UNMOUNTS_S, lambda: not cluster.state.mounts.list_leaving(cluster.state.view, node)
         )
@@ -153,10 +165,26 @@ class Drain:
         )
         self._check_wanted()
         state = cluster.state
-        staying = [*await self._survey.list_roles(), *plan.list_services(state, node).values()]
+        held = plan.list_services(state, node).items()
+        staying = [unsaved.get(run.name, thing) for run, thing in held]
+        staying[:0] = await self._survey.list_roles()
         reasons = {one: one.reason or "the node's log says why it stays" for one in staying}
         reasons |= {one: plan.find_failure(state, run) for run, one in leaving.items()}
         return [Thing(Fate.BLOCKS, one.kind, one.name, why) for one, why in reasons.items() if why]
+
+    async def _ask_jobs(
+        self, leaving: Mapping[Run, Thing], wanted: longjobs.Wanted
+    ) -> dict[str, Thing]:
+        """Return the long jobs that cannot be saved, by slot. A saved job resumes elsewhere."""
+        unsaved = {}
+        for job in longjobs.list_jobs(self._cluster.state, self._node):
+            if thing := next((leaving[run] for run in leaving if run.name == job.slot.name), None):
+                if refusal := await self._keepers.ask(job.program.name, wanted):
+                    reason = f"it cannot be saved: {refusal}"
+                    unsaved[job.slot.name] = Thing(Fate.BLOCKS, thing.kind, thing.name, reason)
+                elif wanted == "save":
+                    await Registry(self._cluster).commit(Clear(frozenset({job.slot.number}), True))
+        return unsaved
 
     # -- a node that leaves ----------------------------------------------------------------------
 
@@ -181,9 +209,17 @@ class Drain:
             left = await asyncio.wait_for(self._survey.list_work(), LIST_S)
             needy = await asyncio.wait_for(self._survey.list_needy(), LIST_S)
         reasons = {pid: staying.get(pid, "it began too late") for pid in left}
-        await self.endings.announce(reasons, are_away=False)
+        await self.endings.announce(reasons | await self._save_jobs(), are_away=False)
         await self.endings.announce(needy, are_away=True)
         self._space.ghosts.release(needy)
+
+    async def _save_jobs(self) -> dict[int, str]:
+        """Return the keepers of the long jobs that lose work, with the reasons."""
+        reasons = {}
+        for job in longjobs.list_jobs(self._cluster.state, self._node):
+            if refusal := await self._keepers.ask(job.program.name, "save"):
+                reasons[job.run.pid] = f"{longjobs.describe(job.program)} is not saved: {refusal}"
+        return reasons
 
     async def _save_all(self, staying: dict[int, str]) -> None:
         """Move families, and then parts of those that stay; `staying` gets the reasons.

@@ -102,8 +102,9 @@ class SlotDemand(Demand):
 
     def list_wants(self, state: State, _node: int) -> dict[str, Want]:
         instances = state.services.list_instances(state.view) if _may_run(state) else []
-        staying = (one for one in instances if one.slot.is_wanted and not is_displaced(state, one))
-        return {one.slot.name: Want(one.run) for one in staying}
+        # The drain itself stops a long job, and only when the job is saved.
+        staying = (one for one in instances if one.program.saves or not is_displaced(state, one))
+        return {one.slot.name: Want(one.run) for one in staying if one.slot.is_wanted}
 
     def may_stop(self, _state: State, _name: str, phase: Phase) -> bool:
         """Only a run that has had its turn ends the processes that a former run has left."""

@@ -1,0 +1,170 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Keeps the undo log while the job runs. The methods raise OSError.
+
+A thread records each change and then approves it, because the job waits also while the keeper takes
+a checkpoint. A change that cannot be recorded first ends the log, which voids the checkpoints.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import threading
+import time
+import traceback
+from collections.abc import Callable, Collection, Iterable
+
+from ssi.longjob.directory import JobDirectory
+from ssi.longjob.files import parent_of
+from ssi.longjob.journal import ALIVE_S, Journal, Mark
+from ssi.longjob.recorder import EVERYTHING, OpenFile, Recorder, Unrecordable
+from ssi.longjob.watch import Change, Watch
+
+KEPT = 2
+"""The log leads back to so many checkpoints."""
+
+
+def _start_thread(work: Callable[[], None]) -> None:
+    def run() -> None:
+        try:
+            work()
+        except BaseException:
+            # The job must neither wait for ever nor go on unrecorded: it ends with this process.
+            traceback.print_exc()
+            os._exit(os.EX_SOFTWARE)
+
+    threading.Thread(target=run, daemon=True).start()
+
+
+class Tracker:
+    def __init__(self, directory: JobDirectory, on_loss: Callable[[str], None]) -> None:
+        """`on_loss` gets the reason why the log has ended, in any thread."""
+        self.journal = Journal(directory.changes)
+        self._ignored = os.fspath(directory.fresh), os.fspath(directory.input)
+        self._on_loss = on_loss
+        self._lock = threading.RLock()
+        self._recorder: Recorder | None = None
+        self._base = 0
+        self._volatile: set[str] = set()
+        self._recorded: dict[str, int] = {}
+        """The paths with records, and the number of the last checkpoint before each."""
+        self._checkpoints = 0
+        self._is_alive = self._uses_other_disks = False
+        self._alive_lock = threading.Lock()
+        self._watch = Watch.open()
+        if watch := self._watch:
+            _start_thread(lambda: self._follow(watch))
+
+    @property
+    def sees_changes(self) -> bool:
+        return self._watch is not None
+
+    @property
+    def has_links(self) -> bool:
+        with self._lock:
+            return bool(self._recorder and self._recorder.has_links)
+
+    def open(self, copied: Iterable[str] = ()) -> None:
+        """From now on the keeper or the job may change files; `copied` are those of a rollback."""
+        self._volatile.update(copied)
+        self.journal.create()
+        self._is_alive = True
+        _start_thread(self._beat)
+
+    def close(self) -> None:
+        """The job has no processes left, or they need no log."""
+        with self._lock, self._alive_lock:
+            self._record(None)
+            self._recorder = None
+            if self._is_alive:
+                self._is_alive = False
+                self.journal.note_ended()
+
+    def begin_segment(self, opened: Iterable[OpenFile]) -> None:
+        """The job is paused. After an error the former segment goes on."""
+        with self._lock:
+            self._record(None)
+            segment = self.journal.add_segment()
+            try:
+                recorder = Recorder(segment, self._ignored, self._volatile, self._note_path)
+                recorder.begin(opened)
+            except OSError:
+                segment.remove()
+                raise
+            self._recorder, self._base = recorder, segment.records.stat().st_size
+            if self._watch:
+                self._watch.reset()
+
+    def mark(self, signature: str) -> None:
+        """Name the checkpoint at which the last segment began; raises Unrecordable."""
+        with self._lock:
+            if not self._recorder:
+                raise Unrecordable("the job has changed a file that cannot be restored")
+            self._recorder.segment.set_mark(Mark(signature, self._base))
+            self._checkpoints += 1
+
+    def prune(self) -> None:
+        """Forget what only checkpoints need that no longer exist."""
+        with self._lock:
+            self.journal.keep_last(KEPT)
+            oldest = self._checkpoints - KEPT
+            self._recorded = {path: at for path, at in self._recorded.items() if at >= oldest}
+            if self._watch:
+                self._watch.keep_directories(set(map(parent_of, self._recorded)))
+
+    def release(self, inodes: Collection[int]) -> None:
+        """Let the removed files that the job has open lose their last name."""
+        with self._lock:
+            if self._recorder:
+                self._recorder.release(inodes)
+
+    def discard(self) -> None:
+        """End the log. Nothing is recorded until the next segment."""
+        with self._lock:
+            self._recorder = None
+            self._recorded.clear()
+            self.journal.keep_last(0)
+
+    # -- the threads -------------------------------------------------------------------------------
+
+    def _beat(self) -> None:
+        while True:
+            with self._alive_lock:
+                if not self._is_alive:
+                    return
+                self.journal.note_alive(sync=self._uses_other_disks)
+            time.sleep(ALIVE_S)
+
+    def _follow(self, watch: Watch) -> None:
+        while True:
+            select.select(watch.fds, [], [])
+            with self._lock:
+                change = watch.read_change()
+                covered = self._record(change)
+                if change:
+                    watch.approve(change, covered)
+
+    def _record(self, change: Change | None) -> range:
+        """Record what other processes have changed so far, and then the job's change."""
+        try:
+            self._note_foreign()
+            if change and self._recorder:
+                covered = self._recorder.record(change)
+                self._uses_other_disks |= self._recorder.uses_other_disks
+                return covered
+        except (OSError, Unrecordable) as error:
+            self.discard()
+            self._on_loss(str(error))
+        return EVERYTHING
+
+    def _note_path(self, path: str) -> None:
+        self._recorded[path] = self._checkpoints
+        if self._watch:
+            self._watch.add_directory(parent_of(path))
+
+    def _note_foreign(self) -> None:
+        paths = self._recorded.keys() & set(self._watch.read_foreign() if self._watch else ())
+        if paths and self._recorder:
+            self._recorder.segment.foreign.add(paths)
+            for path in paths:
+                del self._recorded[path]

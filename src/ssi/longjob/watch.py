@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The kernel's reports of changes to files (change-watch.patch). The methods raise OSError.
+
+The kernel suspends a descendant of this process before each change until the change is approved.
+It reports the changes of all other processes afterwards, through inotify.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import enum
+import errno
+import fcntl
+import os
+import struct
+from collections.abc import Iterator, Sequence
+
+from ssi.common.wire import Value
+
+END = 2**63 - 1
+"""The end of a range that includes the rest of the file."""
+APPEND = END - 1
+"""The start of a range that lies behind the file's end."""
+
+_WATCH_CHANGES = 0x4953
+_QUESTION = struct.Struct("=QIIqq2Q")
+_ANSWER = struct.Struct("=Qqq")
+_EVENT = struct.Struct("=iIII")
+_BUFFER = 2**16
+_MODIFIED_MOVED_CREATED_DELETED = 0x3C2
+_OVERFLOW = 0x4000
+
+
+class Kind(enum.IntEnum):
+    HIDDEN = 0
+    """A more privileged process changes some file."""
+    CREATE = 1
+    UNLINK = 2
+    RMDIR = 3
+    RENAME = 4
+    WRITE = 5
+    TRUNCATE = 6
+    ATTRIBUTES = 7
+
+
+class Change(Value):
+    """A system call that is about to change a file. The call may still fail."""
+
+    kind: Kind
+    paths: Sequence[str] = ()
+    inodes: Sequence[int] = ()
+    """Of each file; of its directory if the call adds or removes the name."""
+    flags: int = 0
+    """Of open(2) or renameat2(2)."""
+    start: int = 0
+    end: int = 0
+    id: int = 0
+
+
+class Watch:
+    """The kernel kills this process's descendants when the process ends."""
+
+    def __init__(self, inotify: int, changes: int) -> None:
+        self.fds = changes, inotify
+        self._inotify, self._changes = inotify, changes
+        self._libc = ctypes.CDLL(None)
+        self._directories: dict[int, str] = {}
+        self._watched: set[str] = set()
+
+    @classmethod
+    def open(cls) -> Watch | None:
+        """Return None if the kernel lacks the patch."""
+        inotify = ctypes.CDLL(None, use_errno=True).inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        try:
+            if inotify < 0:
+                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), "inotify")
+            return cls(inotify, fcntl.ioctl(inotify, _WATCH_CHANGES))
+        except OSError as error:
+            if error.errno in {errno.ENOSYS, errno.ENOTTY}:
+                return None
+            raise
+
+    def read_change(self) -> Change | None:
+        """Return the oldest change that waits for approval."""
+        try:
+            data = os.read(self._changes, _BUFFER)
+        except BlockingIOError:
+            return None
+        number, kind, flags, start, end, *inodes = _QUESTION.unpack_from(data)
+        paths = os.fsdecode(data[_QUESTION.size :]).split("\0")[:-1]
+        return Change(Kind(kind), paths, inodes, flags, start, end, number)
+
+    def approve(self, change: Change, covered: range) -> None:
+        """Let a change happen. The kernel no longer reports writes to `covered` of that file."""
+        os.write(self._changes, _ANSWER.pack(change.id, covered.start, covered.stop))
+
+    def reset(self) -> None:
+        """Have the kernel report all writes again, and forget the watched directories' names."""
+        os.write(self._changes, _ANSWER.pack(0, 0, 0))
+        self._watched.clear()
+
+    def add_directory(self, path: str) -> None:
+        """Watch other processes' changes in a directory, if it is readable and a watch is free."""
+        if path not in self._watched:
+            name, mask = os.fsencode(path), _MODIFIED_MOVED_CREATED_DELETED
+            if (number := self._libc.inotify_add_watch(self._inotify, name, mask)) >= 0:
+                self._directories[number] = path
+                self._watched.add(path)
+
+    def keep_directories(self, paths: set[str]) -> None:
+        """Stop watching all other directories."""
+        for number, path in list(self._directories.items()):
+            if path not in paths:
+                self._libc.inotify_rm_watch(self._inotify, number)
+                del self._directories[number]
+                self._watched.discard(path)
+
+    def read_foreign(self) -> Iterator[str]:
+        """Yield the paths that other processes have changed."""
+        with contextlib.suppress(BlockingIOError):
+            while data := os.read(self._inotify, _BUFFER):
+                offset = 0
+                while offset < len(data):
+                    number, mask, _, length = _EVENT.unpack_from(data, offset)
+                    offset += _EVENT.size + length
+                    name = os.fsdecode(data[offset - length : offset].rstrip(b"\0"))
+                    if name and number in self._directories:
+                        yield f"{self._directories[number].rstrip('/')}/{name}"
+                    elif not mask & _OVERFLOW:  # the directory is gone
+                        self._watched.discard(self._directories.pop(number, ""))

@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Requests to the keepers of long jobs (ssi.longjob.keeper), which a keeper may refuse.
+
+A keeper is a user's process, so ssid only signals it. The keeper then fetches the request and
+sends the answer with the applet longjob-slot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import contextlib
+import dataclasses
+import signal
+import time
+from typing import Literal
+
+from ssi.common.errors import SsiError
+from ssi.common.textfile import make_printable
+from ssi.node.base.marks import read_mark
+from ssi.node.base.processes import kill
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.state.program import KeptProgram
+from ssi.node.cluster.state.runs import Kind
+from ssi.node.cluster.state.slots import Instance
+from ssi.node.cluster.state.state import State
+from ssi.node.services.engine.plan import lineage_of
+
+SIGNAL_S = 1.0
+"""A keeper that is starting ignores the signal, so ssid repeats it."""
+ANSWER_S = 660.0
+"""A request may wait for another one, and each has the keeper's term_wait_s."""
+CHECK_S = 10.0
+MAX_REASON = 500
+
+Wanted = Literal["check", "save", "elsewhere"]
+"""Name the obstacles to a checkpoint; save the job and kill it; or note that the job is about to
+start a command whose changes the keeper cannot see."""
+
+
+class AskKeeper(Request[str], kind="longjob-ask"):
+    """Have a keeper of the receiving node act. The answer is its refusal, or empty."""
+
+    program: str
+    wanted: Wanted
+
+
+class FetchRequest(Request[str], kind="longjob-fetch"):
+    """Return what is wanted of a keeper, once; or nothing."""
+
+    program: str
+
+
+class GiveAnswer(Request[None], kind="longjob-answer"):
+    program: str
+    refusal: str
+
+
+def describe(program: KeptProgram) -> str:
+    return make_printable(f"long job {program.args[0]} of user {program.user}")
+
+
+def list_jobs(state: State, node: int = 0) -> list[Instance]:
+    """Return the long jobs that a node runs; by default those of all nodes."""
+    jobs = (one for one in state.services.list_instances(state.view) if one.program.saves)
+    return [one for one in jobs if one.is_held and node in {0, one.run.node}]
+
+
+async def before_remote_command(cluster: Cluster, ics: Ics, pid: int) -> None:
+    """Tell the keeper, if a local process is part of a long job; raises SsiError."""
+    mark = read_mark(pid)
+    for job in list_jobs(cluster.state, cluster.node) if mark else ():
+        if mark and mark.lineage == lineage_of(Kind.SLOT, job.slot.name):
+            request = AskKeeper(job.program.name, "elsewhere")
+            if refusal := await ics.ask(cluster.node, request, timeout_s=ANSWER_S):
+                raise SsiError(f"{describe(job.program)}: {refusal}")
+
+
+async def list_unsavable(state: State, ics: Ics) -> list[str]:
+    """Return a sentence for each long job of the cluster that cannot be saved now."""
+
+    async def check(job: Instance) -> str:
+        request = AskKeeper(job.program.name, "check")
+        with contextlib.suppress(SsiError):  # a busy keeper must not delay a shutdown
+            if refusal := await ics.ask(job.run.node, request, timeout_s=CHECK_S):
+                return f"{describe(job.program)} cannot be saved: {refusal}"
+        return ""
+
+    return list(filter(None, await asyncio.gather(*map(check, list_jobs(state)))))
+
+
+@dataclasses.dataclass(slots=True)
+class _Pending:
+    wanted: Wanted
+    is_fetched: bool = False
+    refusal: str = ""
+    answered: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
+
+
+class Keepers:
+    """The keepers of this node. Each has one request at a time."""
+
+    def __init__(self, cluster: Cluster, ics: Ics) -> None:
+        self._cluster = cluster
+        self._pending: dict[str, _Pending] = {}
+        self._turns: dict[str, asyncio.Lock] = collections.defaultdict(asyncio.Lock)
+        ics.serve(
+            AskKeeper.answered_by(self._answer_ask),
+            FetchRequest.answered_by(self._answer_fetch),
+            GiveAnswer.answered_by(self._take_answer),
+        )
+
+    async def ask(self, program: str, wanted: Wanted) -> str:
+        """Return the keeper's refusal; "" if it has agreed, or has ended."""
+        async with self._turns[program]:
+            pending = self._pending[program] = _Pending(wanted)
+            try:
+                return await self._wait(program, pending)
+            finally:
+                del self._pending[program]
+
+    async def _wait(self, program: str, pending: _Pending) -> str:
+        began_s = time.monotonic()
+        while job := self._find(program):
+            if time.monotonic() - began_s > job.program.term_wait_s:
+                return f"its keeper has not answered within {job.program.term_wait_s:.0f} s"
+            if job.run.pid and not pending.is_fetched:
+                kill(job.run.pid, signal.SIGURG)
+            if await wait_at_most(SIGNAL_S, pending.answered.wait()):
+                break
+        return pending.refusal
+
+    def _find(self, program: str) -> Instance | None:
+        jobs = list_jobs(self._cluster.state, self._cluster.node)
+        return next((one for one in jobs if one.program.name == program), None)
+
+    async def _answer_ask(self, request: AskKeeper, _: Call) -> str:
+        return await self.ask(request.program, request.wanted)
+
+    async def _answer_fetch(self, request: FetchRequest, _: Call) -> str:
+        pending = self._pending.get(request.program)
+        if pending is None or pending.is_fetched:
+            return ""
+        pending.is_fetched = True
+        return pending.wanted
+
+    async def _take_answer(self, request: GiveAnswer, _: Call) -> None:
+        if (pending := self._pending.get(request.program)) and pending.is_fetched:
+            pending.refusal = make_printable(request.refusal[:MAX_REASON])
+            pending.answered.set()
