@@ -23,6 +23,7 @@ from pathlib import Path
 
 from ssi.common.errors import Denied, NodeLost
 from ssi.node.base.caller import Caller, read_caller
+from ssi.node.base.capabilities import Capability
 from ssi.node.base.exits import read_zombie
 from ssi.node.base.marks import mark_process, read_inherited
 from ssi.node.base.pids import any_pid, origin_of
@@ -34,7 +35,7 @@ from ssi.node.migration.checkpoint import nameless, permissions
 from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.losses import is_terminal
 from ssi.node.migration.checkpoint.saved import SavedProcess, Source
-from ssi.node.migration.criu import criu, rewrite
+from ssi.node.migration.criu import criu, rewrite, unsaved
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict, make_criu
 from ssi.node.migration.criu.cpu import read_cpu
 from ssi.node.migration.criu.criu import CannotMove
@@ -260,6 +261,8 @@ class Restarts:
         finally:
             if restart.copies:
                 await restart.copies.close()
+        may_be_realtime = restart.caller.has(Capability.SYS_NICE)
+        unsaved.restore(restart.pid, restart.directory, may_be_realtime=may_be_realtime)
         for pid in restart.saved.members:
             await self._check_held(restart, pid)
         await _wait_for_locks(restart)
