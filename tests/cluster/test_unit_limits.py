@@ -81,6 +81,21 @@ def test_limits_hold(duo, way):
         duo.node(node).wait_until("test", "!", "-e", "/sys/fs/cgroup/greedy.service")
 
 
+@pytest.mark.parametrize("node", [1, 2])
+def test_a_workers_oom_kill_restarts_the_unit_once_and_is_logged(duo, node):
+    name = f"worker{node}"
+    hog = f"onnode {node} dd if=/dev/zero of=/dev/null bs=40M"
+    start = f"ExecStart=sh -c 'mkdir /srv/{name} && {hog}; exec sleep infinity'"
+    write_unit(duo, name, start, "MemoryMax=20M", "MemorySwapMax=0", "Restart=on-failure")
+    duo.run(1, "systemctl", "start", name)
+    wait_until(lambda: show(duo, name, "NRestarts") == "1", "the unit restarts")
+    duo.node(2).wait_until("systemctl", "is-active", name)
+    duo.node(2).wait_until("sh", "-c", f"journalctl -u {name} | grep -q 'OOM killer'")
+    duo.run(1, "systemctl", "stop", name)
+    assert show(duo, name, "Result") == "success"
+    assert duo.run(2, "journalctl", "-u", name).count("OOM killer") == 1
+
+
 def test_limits_follow_onnode_a_reload_and_a_pause(duo):
     directory = "/sys/fs/cgroup/far.service"
     for most, verb in ("7", "start far"), ("9", "daemon-reload"):

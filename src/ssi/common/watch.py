@@ -21,16 +21,29 @@ class Watch:
     """Watches files for writing, directories for new files and for writing to any in them."""
 
     def __init__(self, paths: Iterable[Path], mask: int = CHANGES) -> None:
-        libc = ctypes.CDLL(None, use_errno=True)
-        self._fd = libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._libc = ctypes.CDLL(None, use_errno=True)
+        self._fd = self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         if self._fd < 0:
             number = ctypes.get_errno()
             raise OSError(number, f"inotify: {os.strerror(number)}")
-        for path in paths:
-            if libc.inotify_add_watch(self._fd, os.fsencode(path), mask) < 0:
-                number = ctypes.get_errno()
-                os.close(self._fd)
-                raise OSError(number, os.strerror(number), os.fspath(path))
+        try:
+            for path in paths:
+                self.add(path, mask)
+        except OSError:
+            os.close(self._fd)
+            raise
+
+    def add(self, path: Path, mask: int) -> int:
+        """Watch a path; return the watch's number, the same for the same file. Raises OSError."""
+        watch: int = self._libc.inotify_add_watch(self._fd, os.fsencode(path), mask)
+        if watch < 0:
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number), os.fspath(path))
+        return watch
+
+    def remove(self, watch: int) -> None:
+        """End a watch, unless the kernel has."""
+        self._libc.inotify_rm_watch(self._fd, watch)
 
     def fileno(self) -> int:
         """Return the descriptor."""

@@ -253,7 +253,7 @@ class Userland:
         self._world.processes.all[process.pid].sockets = tuple(name for name, _ in sockets or ())
         return process
 
-    async def has_run_out_of_memory(self, _name, **_where):
+    async def take_oom_kills(self, _name, _nodes):
         await self._world.pause()
         return False
 

@@ -25,10 +25,14 @@ PAUSED = "paused"
 Limits = tuple[tuple[str, str], ...]
 """The names and contents of a cgroup's files. "N%" is a share of what the node has."""
 
+_TAKEN = "trusted.ssi.oom_kill"
+"""An attribute of a cgroup, so that it outlasts ssid: the OOM kills that have been dealt with."""
+
 _UNLIMITED = {
     "memory.max": "max",
     "memory.high": "max",
     "memory.swap.max": "max",
+    "memory.oom.group": "0",
     "pids.max": "max",
     "cpu.max": "max",
     "cpu.weight": "100",
@@ -41,8 +45,6 @@ class Use(Record):
     tasks: Natural = 0
     memory: Natural = 0
     cpu_us: Natural = 0
-    killed: Natural = 0
-    """The processes that the kernel has killed for lack of memory."""
 
     def __add__(self, other: Use) -> Use:
         return Use(*map(operator.add, dataclasses.astuple(self), dataclasses.astuple(other)))
@@ -129,5 +131,25 @@ def read_use(unit: str) -> Use:
         _read_number(unit, "pids.current"),
         _read_number(unit, "memory.current"),
         _read_number(unit, "cpu.stat", "usage_usec"),
-        _read_number(unit, "memory.events", "oom_kill"),
     )
+
+
+def _count_taken(unit: str) -> int:
+    with surviving("read a cgroup's attribute", errno.ENOENT, errno.ENODATA):
+        return int(os.getxattr(TOP / unit, _TAKEN))
+    return 0
+
+
+def has_new_kills(unit: str) -> bool:
+    """Return whether the OOM killer has killed a process of a unit since the last `take_kills`."""
+    kills = _read_number(unit, "memory.events", "oom_kill")
+    return kills > 0 and kills > _count_taken(unit)
+
+
+def take_kills(unit: str) -> bool:
+    """Like `has_new_kills`, but the kills are not new afterwards."""
+    if not has_new_kills(unit):
+        return False
+    with surviving("write a cgroup's attribute", errno.ENOENT):
+        os.setxattr(TOP / unit, _TAKEN, b"%d" % _read_number(unit, "memory.events", "oom_kill"))
+    return True

@@ -22,13 +22,15 @@ SUCCESS = "success"
 SKIPPED = "exec-condition"
 TIMEOUT = "timeout"
 WATCHDOG = "watchdog"
+OOM_KILL = "oom-kill"
+OOM_REASON = "the OOM killer has killed a process of the service: out of memory"
 
 NOT_STARTED = {SKIPPED, "dependency", "assert"}
 """After these results the service is inactive, and has not failed."""
 CANNOT_EXECUTE = 203
 
 _CLEAN_SIGNALS = {-signal.SIGHUP, -signal.SIGINT, -signal.SIGTERM, -signal.SIGPIPE}
-_ABNORMAL = {"signal", "oom-kill", TIMEOUT, WATCHDOG}
+_ABNORMAL = {"signal", OOM_KILL, TIMEOUT, WATCHDOG}
 _FAILURES = {"exit-code", "protocol", "resources", *_ABNORMAL}
 RESTARTS = {
     "no": set[str](),
@@ -95,6 +97,7 @@ _NEXT = {
 DOWN = {Phase.DEAD, Phase.FAILED}
 UP = {Phase.RUNNING, Phase.EXITED}
 STOPPING = {Phase.STOP, Phase.KILL, Phase.STOP_POST, Phase.FINAL}
+_WITH_PROCESSES = {*COMMANDS, *UP, Phase.FIND, Phase.KILL}
 
 
 class Status(Record):
@@ -428,9 +431,13 @@ def on_main_ended(rules: Rules, status: Status, now: float, code: int | None) ->
 
 
 def on_out_of_memory(rules: Rules, status: Status, now: float) -> Status:
-    """The kernel has killed the main process for lack of memory."""
-    status = _fail(status, "oom-kill", "the kernel has killed the main process for lack of memory")
-    return on_main_ended(rules, status, now, -signal.SIGKILL)
+    """The OOM killer has killed a process of the service. OOMPolicy=kill skips ExecStop=."""
+    if rules.oom_policy == "continue" or status.phase not in _WITH_PROCESSES:
+        return status
+    status = _fail(status, OOM_KILL, OOM_REASON)
+    if status.phase is Phase.STOP or (rules.oom_policy == "kill" and status.is_wanted_up):
+        return _enter(rules, status, Phase.KILL, now)
+    return _stop(rules, status, now)
 
 
 def on_main_lost(rules: Rules, status: Status, now: float) -> Status:

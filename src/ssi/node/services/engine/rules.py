@@ -50,6 +50,8 @@ class Rules(Value):
     stop_s: float = math.inf
     runtime_s: float = math.inf
     watchdog_s: float = 0.0
+    oom_policy: str = "stop"
+    """What an OOM kill does to the service: ``continue``, ``stop`` or ``kill``."""
 
     @property
     def longest_stop_s(self) -> float:

@@ -13,7 +13,7 @@ from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.runs import Active, Run
 from ssi.node.cluster.state.services import Reported
 from ssi.node.cluster.state.state import State
-from ssi.node.process.supervision import ServiceProcess
+from ssi.node.process.supervision import ProcessExit, ServiceProcess
 from ssi.node.services.engine import lifecycle, plan
 from ssi.node.services.engine.lifecycle import DOWN, SUCCESS, Phase
 from ssi.node.services.engine.rules import Rules
@@ -178,8 +178,12 @@ class Runner(Standing[R], abc.ABC):
         self.apply_with(fields, lifecycle.on_spawned, process.pid)
         if not lifecycle.is_main(self.rules, status):
             end = await self._supervisor.wait(process)
+            await self._explain_end(end)
             if self.status.action == status.action:
                 self.apply(lifecycle.on_exited, end.code)
+
+    async def _explain_end(self, end: ProcessExit) -> None:
+        """Take the events that may have caused the end of a command."""
 
     @abc.abstractmethod
     async def _spawn(self) -> ServiceProcess:

@@ -18,6 +18,7 @@ from ssi.node.services.init.jobs import Jobs
 from ssi.node.services.keepalive.programs import Slots
 from ssi.node.services.keepalive.record import keep_record
 from ssi.node.services.units.manager import Manager
+from ssi.node.services.units.oom import KillWatcher
 from ssi.node.services.units.resources import Cgroups
 
 
@@ -32,6 +33,7 @@ class InitServices:
         context = Context(cluster, supervisor)
         self._units = Manager(context, ics)
         self._cgroups = Cgroups(cluster, ics, self._units.list_held)
+        self._kills = KillWatcher(supervisor.rpc, ics, self._units.list_held)
         self._jobs = Jobs(cluster, supervisor, console)
         entries = Entries(context, self._jobs.start_entry)
         self.engine = Engine(context, entries, self._units, Slots(context))
@@ -44,6 +46,7 @@ class InitServices:
             group.create_task(self._units.run())
             group.create_task(self.engine.run())
             group.create_task(auto_restart("cgroups", self._cgroups.run))
+            group.create_task(auto_restart("OOM kills", self._kills.run))
             group.create_task(
                 auto_restart("rc.nodeup and rc.nodedown", lambda: follow_events(cluster, jobs))
             )

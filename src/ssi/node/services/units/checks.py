@@ -53,6 +53,7 @@ HONOURED = {
     "KillMode",
     "KillSignal",
     "SendSIGKILL",
+    "OOMPolicy",
     "NotifyAccess",
     "ReloadSignal",
     "WatchdogSec",

@@ -24,6 +24,8 @@ NAMESPACE, EXEC = 226, 203
 _GROUPS = "/usr/lib/ssi/tools/lib/system-calls"
 """The output of `systemd-analyze syscall-filter`."""
 
+_SUMMED = ("loadavg", "meminfo", "stat", "cpuinfo", "vmstat", "sysvipc")
+
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 _SYS_CAPSET = 126
@@ -42,6 +44,7 @@ _MOVE_MOUNT_F_EMPTY_PATH = 4
 _MOUNT_ATTR_RDONLY = 1
 _MOUNT_ATTR_NODEV = 4
 _MOUNT_ATTR_NOEXEC = 8
+_MNT_DETACH = 2
 _MS_RDONLY = 1
 _MS_NOSUID = 2
 _MS_NODEV = 4
@@ -127,9 +130,32 @@ def _mount(path: str, how: str, argument: str, tree: int) -> None:
         _set_flags(path, on, _MOUNT_ATTR_NOEXEC if how == "exec" else 0)
 
 
-def _make_mounts(mounts: list[list[str]]) -> None:
+def _find_procfs() -> int | None:
+    """Return the device number of the procfs to which /proc/self leads; each mount has its own."""
+    try:
+        return os.stat("/proc/self/stat").st_dev  # noqa: PTH116 - pathlib takes long to load
+    except OSError:
+        return None
+
+
+def _cover_proc(cluster: int) -> None:
+    """Put the cluster's /proc on the sandbox's procfs, if that keeps all of its protections."""
+    own = _find_procfs()
+    # ssid answers the names of _SUMMED itself, and would show what the unit has hidden.
+    if own is None or any(os.path.ismount(f"/proc/{name}") for name in _SUMMED):
+        return
+    _attach(cluster, "/proc")
+    _set_flags("/proc", _MOUNT_ATTR_RDONLY)
+    # Without fuse-covered-procfs.patch, local entries would lead out of the sandbox.
+    if _find_procfs() != own:
+        _call("umount2", "/proc", _MNT_DETACH)
+
+
+def _make_mounts(mounts: list[list[str]], *, sees_cluster: bool) -> None:
     _call("unshare", _CLONE_NEWNS)
     _call("mount", None, "/", None, _MS_SLAVE | _MS_REC, None)
+    # Only the kernel's own procfs knows options such as hidepid.
+    cluster = _copy_tree("/proc") if sees_cluster and ["/proc", "proc", ""] in mounts else -1
     steps = []
     for given, how, argument in mounts:
         path = given.lstrip("-") if how == "link" else os.path.realpath(given.lstrip("-"))
@@ -153,6 +179,8 @@ def _make_mounts(mounts: list[list[str]]) -> None:
     for (_, path, *_), how, argument, _ in steps:
         if how == "tmpfs" and "ro" in argument.split(","):
             _set_flags(path, _MOUNT_ATTR_RDONLY, depth=0)
+    if cluster >= 0:
+        _cover_proc(cluster)
 
 
 # -- users and capabilities ----------------------------------------------------------------------
@@ -287,7 +315,7 @@ def _confine(given: str) -> dict[str, str]:
     if spec.get("namespaces", 0) & _CLONE_NEWNET:
         fcntl.ioctl(_call("socket", _AF_INET, _SOCK_DGRAM | os.O_CLOEXEC, 0), *_LOOPBACK_UP)
     if "mounts" in spec:
-        _make_mounts(spec["mounts"])
+        _make_mounts(spec["mounts"], sees_cluster=spec["environment"].get("SSI_PROC") != "local")
     uid, gid = spec["uid"], spec["gid"]
     os.setgroups(spec["groups"])
     if "private_users" in spec:

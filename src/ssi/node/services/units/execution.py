@@ -190,8 +190,7 @@ def read_limits(unit: Unit) -> dict[int, tuple[int, int]]:
 
 
 def _read_environment(unit: Unit, account: Account, given: Mapping[str, str]) -> dict[str, str]:
-    # SSI_PROC: a script that looks for its daemon by name must not find another node's daemon.
-    found = {"PATH": PATH, "LANG": "C.UTF-8", "SSI_PROC": "local", "USER": account.user, **given}
+    found = {"PATH": PATH, "LANG": "C.UTF-8", "USER": account.user, **given}
     if unit.one("User") or unit.flag("DynamicUser"):
         found |= {"HOME": account.home, "LOGNAME": account.user}
     for key in DIRECTORIES:

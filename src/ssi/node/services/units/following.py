@@ -7,6 +7,7 @@ import asyncio
 import dataclasses
 import functools
 import signal
+from collections.abc import Collection
 
 from ssi.node.process.supervision import ProcessExit, ServiceProcess, ServiceSupervisor
 from ssi.node.services.engine import lifecycle
@@ -34,6 +35,23 @@ class Follower:
         self._standing = standing
         self._supervisor = supervisor
         self._notices = notices
+        self._checking = asyncio.Lock()
+
+    async def check_memory(self, nodes: Collection[int]) -> None:
+        """Apply OOMPolicy= if the OOM killer has struck on this node, or on one of `nodes`."""
+        standing = self._standing
+        async with self._checking:  # a concurrent check may have taken the kill
+            if await self._workplace.take_oom_kills(standing.name, nodes):
+                before = standing.status.reason
+                standing.apply(lifecycle.on_out_of_memory)
+                if standing.status.reason == before:  # or the change has logged the cause
+                    standing.log(lifecycle.OOM_REASON)
+
+    async def explain_end(self, end: ProcessExit) -> None:
+        """Look for the OOM kill that may have caused the end of a process."""
+        is_killed = end.code in {-signal.SIGKILL, 128 + signal.SIGKILL} and not end.is_lost
+        is_suspect = is_killed and self._standing.status.is_wanted_up
+        await self.check_memory(self._standing.visited if is_suspect else ())
 
     def _set_main(self, process: ServiceProcess | None) -> None:
         """Follow another of the unit's processes as the main process."""
@@ -73,23 +91,18 @@ class Follower:
         """Wait for the end of the main process, and then follow its successor if it has one."""
         pid, unit = self._standing.status.main, self._standing.run.unit
         end = await self._supervisor.wait(self._standing.run.main)
+        await self.explain_end(end)
         if unit.notifies:  # the process may have named its successor
             await self._notices.collect(everywhere=self._standing.floats)
         # The workers of a daemon that has crashed do not succeed it.
         may_go_on = unit.one("PIDFile") or (end.code in {0, None} and not end.is_lost)
         heir = await self._find_heir() if may_go_on and self._standing.status.is_wanted_up else None
-        is_killed = end == ProcessExit(-signal.SIGKILL) and self._standing.status.is_wanted_up
-        lacked_memory = is_killed and await self._workplace.has_run_out_of_memory(
-            unit.name, anywhere=self._standing.floats
-        )
         if self._standing.status.main != pid:
             return
         if heir:
             self._set_main(heir)
         elif end.is_lost:
             self._standing.apply(lifecycle.on_main_lost)
-        elif lacked_memory:
-            self._standing.apply(lifecycle.on_out_of_memory)
         else:
             self._standing.apply(lifecycle.on_main_ended, end.code)
 

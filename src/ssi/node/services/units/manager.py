@@ -28,7 +28,7 @@ from ssi.node.services.engine.engine import FrontEnd
 from ssi.node.services.engine.lifecycle import DOWN, Phase
 from ssi.node.services.engine.standing import Context
 from ssi.node.services.engine.wants import START
-from ssi.node.services.units import demand, forwarding, triggers
+from ssi.node.services.units import demand, forwarding, oom, triggers
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.notices import Notice, NotifySocket
 from ssi.node.services.units.resources import ask_use
@@ -100,10 +100,13 @@ class Manager(FrontEnd[UnitRunner]):
         self._make_workplace = make_workplace
         self._notices = make_notices(context.supervisor, ics, self._take_notice)
         self._is_open = False
+        self.servers: dict[str, Callable[[int], None]] = {}
+        """By the name of a socket unit: the part of ssid that takes its connections."""
         ics.serve(
             ShowUnit.answered_by(self._answer_show),
             ControlUnit.answered_by(self._answer_control),
             ListProcesses.answered_by(self._answer_list),
+            oom.CheckKills.answered_by(self._answer_kills),
         )
 
     def open(self, state: State) -> None:
@@ -173,6 +176,9 @@ class Manager(FrontEnd[UnitRunner]):
 
     async def _serve(self, parent: UnitRunner, connection: int) -> None:
         """Start an instance for one connection. Only this node knows the instance."""
+        if parent.name in self.servers:
+            self.servers[parent.name](connection)
+            return
         unit = parent.run.unit
         count = sum(one.run.parent == parent.name for one in self.runners.values())
         if count >= unit.number("MaxConnections", "64"):
@@ -200,6 +206,15 @@ class Manager(FrontEnd[UnitRunner]):
         faults.hit("unit-notice")
         for runner in [*self.runners.values()]:
             await runner.follower.take_notice(notice)
+
+    # -- the OOM killer ----------------------------------------------------------------------------
+
+    async def _answer_kills(self, request: oom.CheckKills, call: Call) -> None:
+        await self._changes.wait_for(lambda: self._is_open)
+        if runner := self.runners.get(request.name):
+            await runner.follower.check_memory([call.node])
+        else:
+            await oom.take_kills(self._supervisor.rpc, request.name, [call.node])
 
     # -- requests of systemctl ---------------------------------------------------------------------
 

@@ -63,9 +63,10 @@ HONOURED: Mapping[str, tuple[str, Callable[[str], str]]] = {
 
 def read_limits(unit: Unit) -> Limits:
     """Return the limits that a unit sets; raises UsageError."""
-    return tuple(
+    limits = tuple(
         (file, parse(unit.one(key))) for key, (file, parse) in HONOURED.items() if unit.one(key)
     )
+    return (*limits, ("memory.oom.group", "1")) if unit.oom_policy == "kill" else limits
 
 
 class ReadUse(Request[Use], kind="unit-use"):

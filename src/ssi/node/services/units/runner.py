@@ -14,7 +14,7 @@ from collections.abc import Callable
 from ssi.common.errors import SsiError
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.process.lineages import Choice
-from ssi.node.process.supervision import ServiceProcess
+from ssi.node.process.supervision import ProcessExit, ServiceProcess
 from ssi.node.services.engine import lifecycle
 from ssi.node.services.engine.lifecycle import DOWN, SKIPPED, UP, Phase
 from ssi.node.services.engine.runner import DONE, Outcome
@@ -72,6 +72,9 @@ class UnitRunner(UnitStanding):
 
     async def _watch_main(self) -> None:
         await self.follower.watch()
+
+    async def _explain_end(self, end: ProcessExit) -> None:
+        await self.follower.explain_end(end)
 
     async def _catch_up(self) -> None:
         if self.run.unit.notifies and self.status.main:
@@ -143,6 +146,7 @@ class UnitRunner(UnitStanding):
     async def _prepare(self) -> Outcome:
         unit = self.run.unit
         self.update(own_run=not demand.runs_once(self._cluster.state, self.run.parent or self.name))
+        await self.workplace.take_oom_kills(self.name, ())  # those of an earlier run
         if (outcome := await self.workplace.prepare(self.run, self.key)) != DONE:
             return outcome
         if unit.kind == "socket" and not self.fds:
@@ -166,6 +170,9 @@ class UnitRunner(UnitStanding):
     def _list_variables(self) -> dict[str, str]:
         unit, status = self.run.unit, self.status
         variables = {"INVOCATION_ID": self.run.invocation, "SSI_NODE": str(self._cluster.node)}
+        if self.run.own_run:
+            # A script that looks for its daemon by name must not find another node's instance.
+            variables["SSI_PROC"] = "local"
         if status.main:
             variables["MAINPID"] = str(status.main)
         if unit.notifies:
@@ -199,6 +206,8 @@ class UnitRunner(UnitStanding):
         number, timeout_s = parse_signal(unit.one("KillSignal", "TERM")), self.rules.stop_s
         if self.status.result == lifecycle.WATCHDOG:
             number = parse_signal(unit.one("WatchdogSignal", "ABRT"))
+        elif self.status.result == lifecycle.OOM_KILL and unit.oom_policy == "kill":
+            number = signal.SIGKILL
         if not unit.flag("SendSIGKILL", default=True):
             timeout_s = math.inf  # the unit stays held: its data allows no second process
         if unit.kill_mode == "none" or unit.kind in {"timer", "target"}:

@@ -145,6 +145,7 @@ class UnitPicture(Value):
             "UnitFileState": self.file_state,
             "Type": unit.one("Type", "simple"),
             "Restart": unit.one("Restart", "no"),
+            "OOMPolicy": unit.oom_policy if unit.kind == "service" else "",
             "CanReload": "yes" if unit.can_reload else "no",
             "NeedDaemonReload": "no",
             "Triggers": unit.triggered if is_usable else "",

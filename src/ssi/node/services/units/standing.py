@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
 from ssi.node.base.marks import Mark
@@ -110,6 +110,11 @@ class UnitStanding(Runner[UnitRun]):
         """Whether the unit's processes may move."""
         is_tied = self.run.unit.needs_node or self.run.parent or self._list_sockets(self.run)
         return not is_tied and demand.runs_once(self._cluster.state, self.name)
+
+    @property
+    def visited(self) -> Sequence[int]:
+        """The nodes to which the unit's processes may have moved."""
+        return self._cluster.state.view.members if self.floats else ()
 
     @property
     def mark(self) -> Mark:

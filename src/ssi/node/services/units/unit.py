@@ -167,6 +167,16 @@ class Unit(Record):
         return self.choice("KillMode", "control-group", "mixed", "process", "none")
 
     @property
+    def oom_policy(self) -> str:
+        """What follows when the OOM killer has killed one of the unit's processes."""
+        # With systemd, sshd's logins leave the unit's cgroup; here they stay in it.
+        has_guests = (
+            self.name == "ssh.service" or parse_flag(self.one("Delegate", "no")) is not False
+        )
+        default, other = ("continue", "stop") if has_guests else ("stop", "continue")
+        return self.choice("OOMPolicy", default, other, "kill")
+
+    @property
     def watchdog_s(self) -> float:
         """The seconds of WatchdogSec=; 0 if there is no watchdog."""
         span_s = parse_span(self.one("WatchdogSec", "0"))
@@ -228,4 +238,5 @@ def make_rules(unit: Unit) -> Rules:
         stop_s=unit.timeout("TimeoutStopSec"),
         runtime_s=parse_span(unit.one("RuntimeMaxSec", "infinity")),
         watchdog_s=unit.watchdog_s,
+        oom_policy=unit.oom_policy,
     )

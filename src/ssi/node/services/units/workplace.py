@@ -3,9 +3,8 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import datetime as dt
+from collections.abc import Collection
 
 from ssi.common.addresses import node_name
 from ssi.common.tools import OWN_PATH
@@ -20,6 +19,7 @@ from ssi.node.services.units import (
     forwarding,
     hostnames,
     journal,
+    oom,
     orders,
     sockets,
     stamps,
@@ -28,25 +28,18 @@ from ssi.node.services.units import (
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.commands import UnitCommands
 from ssi.node.services.units.conditions import find_unmet
-from ssi.node.services.units.resources import ask_use
 from ssi.node.services.units.standing import UnitRun
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
 
-USE_S = 5.0
-
 
 class Workplace(UnitCommands):
     """The userland, for one unit. The methods raise OSError, SsiError."""
 
-    async def has_run_out_of_memory(self, name: str, *, anywhere: bool) -> bool:
-        """Return whether the kernel has killed a process of a unit for lack of memory."""
-        rpc = self._supervisor.rpc
-        nodes = rpc.state.view.members if anywhere else [rpc.node]
-        with contextlib.suppress(TimeoutError):  # a restart must not wait for a silent node
-            return bool((await asyncio.wait_for(ask_use(rpc, name, nodes), USE_S)).killed)
-        return False
+    async def take_oom_kills(self, name: str, nodes: Collection[int]) -> bool:
+        """Return whether a unit has new kills by the OOM killer, on this node or on `nodes`."""
+        return await oom.take_kills(self._supervisor.rpc, name, nodes)
 
     async def keep_host_name(self, name: str, first: int) -> int:
         """Return the node whose host name a unit has, or 0; a new unit gets that of `first`."""

@@ -116,13 +116,17 @@ def test_a_clean_end_or_a_listed_status_is_not_restarted() -> None:
         assert life.settle() is phase
 
 
+FAULTS = "fail", "crash", "lost", "timeout", "oom"
+
+
 @given(
     st.sampled_from(["simple", "forking", "oneshot", "notify"]),
     st.sampled_from(["no", "always"]),
-    st.lists(st.sampled_from([*Verb, *["act"] * 6, "fail", "crash", "lost", "timeout", "reload"])),
+    st.sampled_from(["continue", "stop", "kill"]),
+    st.lists(st.sampled_from([*Verb, *["act"] * 6, *FAULTS, "reload"])),
 )
-def test_any_order_of_events(kind: str, restart: str, events: list[str]) -> None:
-    life = Life(*ALL, f"Type={kind}", f"Restart={restart}")
+def test_any_order_of_events(kind: str, restart: str, policy: str, events: list[str]) -> None:
+    life = Life(*ALL, f"Type={kind}", f"Restart={restart}", f"OOMPolicy={policy}")
     for event in events:
         life.now += 1
         life.code = int(event == "fail")
@@ -132,6 +136,8 @@ def test_any_order_of_events(kind: str, restart: str, events: list[str]) -> None
             life.end_main(-9)
         elif event == "lost":
             life.lose_main()
+        elif event == "oom":
+            life.apply(lifecycle.on_out_of_memory)
         elif event == "reload":
             life.apply(lifecycle.on_reload)
         elif event != "timeout":
