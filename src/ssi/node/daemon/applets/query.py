@@ -27,7 +27,7 @@ from ssi.node.daemon.applets.command import (
     command,
 )
 from ssi.node.services.address.conf import FILE
-from ssi.node.services.feed.metrics import render_metrics
+from ssi.node.services.feed.metrics import read_metrics
 from ssi.node.userland import distribution
 from ssi.node.userland.inside import in_userland
 from ssi.node.userland.local import LocalRequest
@@ -162,9 +162,7 @@ async def _run_topic(call: Invocation, topic: str) -> int:
     if call.options.node or (topic == "metrics" and call.options.json):
         raise UsageError(f"`cluster {topic}` does not take {call.options.node or '--json'}")
     if topic == "metrics":
-        votes = await call.ring.count_votes()
-        ring = call.ring.view.members if call.ring.view else ()
-        await call.output.write(render_metrics(call.cluster.state, votes, ring))
+        await call.output.write(await read_metrics(call.cluster))
         return 0
     rows = await _list_features() if topic == "features" else _list_disks(call)
     table = render_table([key.upper() for key in rows[0]], (row.values() for row in rows))

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from ssi.common.events import EventKind
 from ssi.common.half import STORAGE_NODES
 from ssi.common.wire import Value
+from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.members import Votes
 from ssi.node.cluster.state.runs import Active, Kind
 from ssi.node.cluster.state.state import State
@@ -90,3 +91,10 @@ def render_metrics(state: State, votes: Votes, ring: Collection[int]) -> str:
     """Return all metrics; `ring` has the nodes that corosync reaches."""
     metrics = *_list_of_nodes(state, votes, ring), *_list_of_services(state)
     return "".join(line for metric in metrics for line in metric.render())
+
+
+async def read_metrics(cluster: Cluster) -> str:
+    """Return the present metrics, without any use of the root; raises SsiError."""
+    members = cluster.members
+    votes = await members.count_votes()
+    return render_metrics(cluster.state, votes, members.view.members if members.view else ())

@@ -11,6 +11,7 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.process.supervision import ServiceSupervisor
 from ssi.node.services.engine.engine import Engine
 from ssi.node.services.engine.standing import Context
+from ssi.node.services.feed import scrapes
 from ssi.node.services.init.entries import Entries
 from ssi.node.services.init.events import follow_events, follow_keys
 from ssi.node.services.init.inittab import begin
@@ -32,6 +33,7 @@ class InitServices:
         self._supervisor = supervisor
         context = Context(cluster, supervisor)
         self._units = Manager(context, ics)
+        self._units.servers[scrapes.SOCKET] = scrapes.Scrapes(cluster).serve
         self._cgroups = Cgroups(cluster, ics, self._units.list_held)
         self._kills = KillWatcher(supervisor.rpc, ics, self._units.list_held)
         self._jobs = Jobs(cluster, supervisor, console)

@@ -6,7 +6,7 @@ groups:
         expr: absent(ssi_members)
         for: 2m
         annotations:
-          summary: "The cluster gives no metrics: it is down, or its root stands still."
+          summary: "The cluster gives no metrics: it is down, or the node of ssi-metrics.socket is."
       - alert: SsiNodeDown
         expr: ssi_node_up == 0 unless ssi_node_cordoned == 1
         for: 5m
