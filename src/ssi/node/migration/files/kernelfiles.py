@@ -24,7 +24,8 @@ from ssi.node.objects.mount import CONTROL, PROC
 from ssi.node.process.insiders import Insiders
 
 _PATH = re.compile(
-    rf"({PROC.path}|{PROC.behind}|/sys/fs/cgroup|/sys)(?:/(\d+))?(/.*?)??(?: \(deleted\))?"
+    rf"(?:(?P<mount>{PROC.path}|{PROC.behind})(?:/(?P<pid>\d+))?|(?P<sys>/sys/fs/cgroup|/sys))"
+    r"(?P<rest>/.*?)??(?: \(deleted\))?"
 )
 _OF_ANY_PROCESS = re.compile(
     r"(/task(/(?P<thread>\d+))?)?(/(stat|statm|status|cmdline|comm|cgroup|limits|schedstat))?"
@@ -57,7 +58,7 @@ def parse(name: str) -> KernelPath | None:
     found = _PATH.fullmatch(name)
     if found is None or name.startswith(f"{PROC.path}/{CONTROL}/"):
         return None
-    return KernelPath(found[1], int(found[2] or 0), found[3] or "")
+    return KernelPath(found["mount"] or found["sys"], int(found["pid"] or 0), found["rest"] or "")
 
 
 def is_portable(path: KernelPath, holder: int, moving: Collection[int], *, to_leave: bool) -> bool:

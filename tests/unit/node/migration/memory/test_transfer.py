@@ -5,9 +5,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import os
 import socket
 import struct
+import tempfile
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
@@ -96,6 +98,46 @@ def test_pages_become_images(
     assert found == [(0x1000, 1, PRESENT), (0x5000, 9, LAZY), (0x9000, 5, PRESENT)]
     start, *entries = CriuImage(tmp_path / "pagemap-shmem-5.img").entries
     assert (start.number(1), len(entries)) == (2, 1)
+
+
+def read_page(directory: Path, pid: int, at: int) -> bytes:
+    """Look a page up as CRIU does."""
+    start, *entries = CriuImage(directory / f"pagemap-{pid}.img").entries
+    offset = 0
+    for first, count, flags in (map(entry.number, (1, 2, 4)) for entry in entries):
+        if first <= at < first + count * PAGE:
+            if not flags & PRESENT:
+                return read_page(directory / "parent", pid, at)
+            stored = (directory / f"pages-{start.number(1)}.img").read_bytes()
+            return stored[offset + at - first :][:PAGE]
+        offset += count * PAGE if flags & PRESENT else 0
+    raise LookupError(at)
+
+
+@given(st.lists(st.lists(st.sampled_from(b"ab\0"), max_size=12), min_size=3, max_size=3))
+def test_a_page_that_the_parent_has_is_stored_once(generations: list[list[int]]) -> None:
+    """Each list has the byte that fills each page of a process, or 0 for a missing page."""
+    memories = [
+        {number * PAGE: bytes([byte]) * PAGE for number, byte in enumerate(one) if byte}
+        for one in generations
+    ]
+    ours, theirs = socket.socketpair()
+
+    def send() -> None:
+        for pid, memory in enumerate(memories, 1):
+            theirs.sendall(head(OPEN, kind=OF_PROCESS, of=pid))
+            for at in (one for one in memory if one - PAGE not in memory):
+                run = [*itertools.takewhile(bool, map(memory.get, itertools.count(at, PAGE)))]
+                theirs.sendall(head(ADD, flags=PRESENT, count=len(run), at=at) + b"".join(run))
+        theirs.sendall(head(FORCE_CLOSE))
+
+    with ours, theirs, tempfile.TemporaryDirectory() as name, doing(send):
+        with patch.object(pages, "PIECE", 3 * PAGE):
+            pages.receive(ours, directory := Path(name), parents={2: 1, 3: 2})
+        for pid, (before, memory) in enumerate(itertools.pairwise([{}, *memories]), 1):
+            assert {at: read_page(directory, pid, at) for at in memory} == memory
+            new = memory.items() - before.items()
+            assert (directory / f"pages-{pid}.img").stat().st_size == len(new) * PAGE
 
 
 def test_pages_of_large_mappings_come_behind(
