@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 
 import pytest
 
@@ -118,6 +119,15 @@ def test_what_blocks_is_named_and_lives_on(cluster):
     cluster.run(1, "sh", "-ec", f"ipcrm -s {queue}; migrate --unpin {pinned.pid}")
     assert not list_blockers(cluster, 3)
     pinned.finish(1)
+
+
+def test_a_check_finds_that_the_other_nodes_have_no_room(cluster):
+    program = f"import os; memory = b'x' * (200 << 20); os.system({AWAIT!r})"
+    job = Job(cluster, 3, shlex.join(["python3", "-c", program]))
+    for options in ["--check"], []:
+        (blocker,) = list_blockers(cluster, 3, *options)
+        assert (blocker["pid"], "MiB are free" in blocker["reason"]) == (int(job.pid), True)
+    job.finish(1)
 
 
 CONNECTED = """python3 -c "

@@ -13,6 +13,7 @@ import errno
 import functools
 import os
 import struct
+from collections.abc import Collection
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError, UsageError
@@ -116,7 +117,7 @@ async def _restart(call: Invocation) -> int:
     source = Source(request.inbox.receive_input)
     try:
         if options.check:
-            await check_file(source, request.read_caller(), restored)
+            await _check(call, source, restored)
         else:
             await call.space.restarts.restart(source, request.read_caller(), start, restored, pause)
     except SsiError as error:
@@ -125,6 +126,17 @@ async def _restart(call: Invocation) -> int:
             await output.error(f"restart: hint: {error.hint}\n")
         return error.exit_status
     return 0
+
+
+async def _check(call: Invocation, source: Source, restored: Collection[str]) -> None:
+    """The status is that of the file: a checkpoint of a running process is no bad checkpoint."""
+    caller = call.request.read_caller()
+    saved = await check_file(source, caller, restored)
+    try:
+        await call.space.restarts.check_node(saved, caller)
+    except SsiError as error:
+        warning = f"{call.options.file} is valid, but cannot be restarted here now: {error}"
+        await call.output.error(f"restart: {warning}\n")
 
 
 async def _write(taken: Taken, request: LocalRequest, output: Output) -> None:

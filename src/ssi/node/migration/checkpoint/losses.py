@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from ssi.node.migration.checkpoint import nameless
-from ssi.node.migration.files import kernelfiles
+from ssi.node.migration.files import belongings, kernelfiles
 from ssi.node.migration.files.locks import list_locks
 from ssi.node.process.device import PATH, duplicated
 from ssi.node.process.insiders import Insiders
@@ -45,6 +45,7 @@ def _find_own(pid: int, inside: Insiders, fifos: Collection[str]) -> Iterator[st
                 yield f"descriptor {fd} is {what}"
     with contextlib.suppress(FileNotFoundError):
         yield from _find_deleted(pid, inside)
+        yield from belongings.find_obstacles(pid)
 
 
 def _describe(pid: int, fd: int, target: str, inside: Insiders) -> str:

@@ -157,13 +157,7 @@ class Restarts:
         """Restart a saved process, whose files `restored` may be copies; raises SsiError."""
         saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
         permissions.check_saved(saved, caller)
-        permissions.check_can_restore(caller)
-        check_machine(saved)
-        for pid in dict.fromkeys((saved.pid, *saved.threads)):
-            if pid in saved.members or Path(f"/proc/{pid}").exists():
-                await self._check_pid(pid)
-        await criu.learn_kernel()
-        capacity.check(saved.pages)
+        await self.check_node(saved, caller)
         try:
             async with capacity.directory(secrets.token_hex(16)) as directory:
                 saved = await asyncio.to_thread(_accept_copies, saved, restored)
@@ -180,6 +174,16 @@ class Restarts:
             raise CannotMove("the process ended during its restore") from error
         except OSError as error:
             raise CannotMove(f"the process cannot be restored: {error.strerror}") from error
+
+    async def check_node(self, saved: SavedProcess, caller: Caller) -> None:
+        """Raise CannotMove if `caller` cannot restart an intact checkpoint here and now."""
+        permissions.check_can_restore(caller)
+        check_machine(saved)
+        for pid in dict.fromkeys((saved.pid, *saved.threads)):
+            if pid in saved.members or Path(f"/proc/{pid}").exists():
+                await self._check_pid(pid)
+        await criu.learn_kernel()
+        capacity.check(saved.pages)
 
     # -- the PID ---------------------------------------------------------------------------------
 
@@ -342,18 +346,20 @@ def _accept_copies(saved: SavedProcess, paths: Collection[str]) -> SavedProcess:
     return dataclasses.replace(saved, belongings=first, descendants=descendants)
 
 
-async def check_file(source: Source, caller: Caller, skipped: Collection[str] = ()) -> None:
+async def check_file(source: Source, caller: Caller, skipped: Collection[str] = ()) -> SavedProcess:
     """Raise SsiError if no node could restart a checkpoint; Denied if only rights are wrong."""
     saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
     try:
         permissions.check_saved(saved, caller)
         await files.receive_images(source, saved, None)
         await asyncio.to_thread(belongings.find_sizes, *saved.members.values(), skipped=skipped)
+        await asyncio.to_thread(belongings.check_sockets, saved.sockets)
         await permissions.check_files(saved.members.values(), caller, skipped)
     except CannotMove as error:
         if error.number == errno.EPERM:
             raise Denied(str(error)) from error
         raise
+    return saved
 
 
 def check_machine(saved: SavedProcess) -> None:
@@ -368,6 +374,7 @@ def check_machine(saved: SavedProcess) -> None:
 def _fit(restart: _Restart, opened: contextlib.ExitStack) -> None:
     """Adapt the images to the caller of `restart`; raises CannotMove."""
     sizes = belongings.find_sizes(*restart.saved.members.values())
+    belongings.check_sockets(restart.saved.sockets)
     nameless.make(restart.saved.nameless, restart.directory, opened)
     for entry in edit(restart.directory, "files.img"):
         for file in entry.inner(REGULAR):

@@ -89,6 +89,8 @@ class SavedProcess(Record):
     is_tree: bool = False
     descendants: Sequence[SavedDescendant] = ()
     nameless: Sequence[NamelessFile] = ()
+    sockets: Sequence[tuple[str, str]] = ()
+    """Path and identity of the file of each Unix socket that the processes have bound."""
     capabilities: CapabilitySet = 0
     """The union of the processes' permitted sets."""
 

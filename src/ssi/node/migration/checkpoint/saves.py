@@ -33,7 +33,7 @@ from ssi.node.migration.checkpoint.saved import SavedDescendant, SavedProcess
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import PluginAnswer, Verdict
 from ssi.node.migration.criu.cpu import read_cpu
-from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.criu.criu import CannotMove, learn_kernel
 from ssi.node.migration.files import kernelfiles, unlinked
 from ssi.node.migration.files.belongings import Belongings
 from ssi.node.migration.memory import capacity, transfer
@@ -46,6 +46,7 @@ from ssi.node.migration.obstacles.obstacles import (
     ListObstacles,
     ask_about,
 )
+from ssi.node.migration.tree.commons import Objects
 from ssi.node.process import positions
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import Locate, Reply
@@ -117,11 +118,24 @@ class Saves:
 
     async def ask(self, request: ListSaveObstacles) -> Sequence[str]:
         """Return the obstacles of a process on any node; raises CannotMove if the inquiry fails."""
-        return (await ask_about(self._foreign, request)).obstacles
+        reply = await ask_about(self._foreign, request)
+        for _ in range(LOOKS - 1):  # as `take` does
+            if reply.obstacles:
+                await asyncio.sleep(LOOK_AGAIN_S)
+                reply = await ask_about(self._foreign, request)
+        if reply.obstacles:
+            return reply.obstacles
+        try:
+            capacity.check_images(reply.result)
+        except CannotMove as error:
+            return [str(error)]
+        return []
 
     async def _answer_obstacles(self, request: ListSaveObstacles) -> Reply:
         inside = Insiders(request.pid, is_tree=request.is_tree)
-        return Reply(obstacles=await self._find(inside, request))
+        found = await self._find(inside, request)
+        await learn_kernel()
+        return Reply(result=await asyncio.to_thread(count_copied, inside.pids), obstacles=found)
 
     async def _find(
         self, inside: Insiders, request: Save | ListSaveObstacles, tracer: int = 0
@@ -248,8 +262,8 @@ class Saves:
         inside = Insiders(dump.pid, is_tree=dump.is_tree)
         pids = inside.pids
         belongings, *others = map(Belongings.read, pids)
-        ends = self._commons.save(inside, directory).ends if dump.is_tree else ()
-        own = {end.entry for end in ends}
+        objects = self._commons.save(inside, directory) if dump.is_tree else Objects()
+        own = {end.entry for end in objects.ends}
         led = {pid: _list_terminals(pid, directory, own) for pid in pids}
         deleted = nameless.save(pids, directory) if dump.is_tree else ()
         clocks = rewrite.free_processes(pids, directory)
@@ -277,6 +291,7 @@ class Saves:
             is_tree=dump.is_tree,
             descendants=list(map(SavedDescendant, pids[1:], others, map(read_stops, pids[1:]))),
             nameless=deleted,
+            sockets=[(one.path, one.identity) for one in objects.bound],
             capabilities=read_permitted(pids),
         )
 

@@ -14,7 +14,7 @@ import dataclasses
 import errno
 import os
 import stat
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ssi.common import wire
@@ -86,11 +86,7 @@ class Belongings(Record):
     @classmethod
     def read(cls, pid: int) -> Belongings:
         """Return the files of a process that is held; raises OSError, CannotMove."""
-        program, directory = _read_file(pid, "exe"), _read_file(pid, "cwd")
-        if program is None or directory is None:
-            what = "program" if program is None else "working directory"
-            raise CannotMove(f"its {what} has been deleted", number=errno.EBUSY)
-        return cls(program, directory, dict(_read_descriptors(pid)), list(_read_mappings(pid)))
+        return cls(*_read_basics(pid), dict(_read_descriptors(pid)), list(_read_mappings(pid)))
 
     def dump(self) -> Message:
         """Return the belongings as a message that lists each file once."""
@@ -167,6 +163,27 @@ class Belongings(Record):
             _check_same(saved[index][2] if index >= 0 and begin < saved[index][1] else None, file)
 
 
+def _read_basics(pid: int) -> tuple[NamedFile, NamedFile]:
+    """Return a process's program and working directory; raises OSError, CannotMove."""
+    program, directory = _read_file(pid, "exe"), _read_file(pid, "cwd")
+    if program is None or directory is None:
+        what = "program" if program is None else "working directory"
+        raise CannotMove(f"its {what} has been deleted", number=errno.EBUSY)
+    return program, directory
+
+
+def find_obstacles(pid: int) -> Iterator[str]:
+    """Yield why a restart would not find the program or the working directory; raises OSError."""
+    try:
+        _, directory = _read_basics(pid)
+    except CannotMove as error:
+        yield str(error)
+        return
+    is_on_root = Path(f"/proc/{pid}/cwd").stat().st_dev == SYSROOT.stat().st_dev
+    if not is_on_root and not kernelfiles.parse(directory.path):
+        yield f"its working directory is not on the root file system: {directory.path}"
+
+
 def _check_same(was: NamedFile | None, now: NamedFile | None) -> None:
     if was is None or now is None:
         if either := was or now:
@@ -226,6 +243,15 @@ def find_sizes(*belongings: Belongings, skipped: Collection[str] = ()) -> dict[s
             continue
         raise CannotMove(f"{file.path} is not there any more")
     return sizes
+
+
+def check_sockets(sockets: Iterable[tuple[str, str]]) -> None:
+    """Raise CannotMove unless each path still leads to the socket file of that identity."""
+    for path, identity in sockets:
+        with surviving("look at a saved process's socket", errno.ENOENT, errno.ENOTDIR):
+            if identify(_locate(path), follow=False) == identity:
+                continue
+        raise CannotMove(f"its Unix socket {path} is another file by now, or removed")
 
 
 def _check_unchanged(file: NamedFile, status: os.stat_result) -> None:

@@ -39,6 +39,7 @@ class Server(Record):
     inode: Natural
     """Of the dumped socket."""
     file_inode: Natural = 0
+    path: str = ""
 
 
 def _list_bound(pid: int, inside: Insiders) -> Iterator[tuple[int, int, UnixSocketInfo]]:
@@ -102,7 +103,8 @@ def read_all(inside: Insiders) -> Iterator[Server]:
                 with _linking_file(pid, fd) as link, duplicated_socket(pid, fd) as mine:
                     ids = mine.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
                     uid, gid = _CREDENTIALS.unpack(ids)
-                    yield Server(identify(link), uid, gid, inode, Path(link).stat().st_ino)
+                    file_inode = Path(link).stat().st_ino
+                    yield Server(identify(link), uid, gid, inode, file_inode, os.readlink(link))
 
 
 def protect_files(directory: Path, bound: Iterable[Server]) -> None:

@@ -81,7 +81,7 @@ class Drain:
 
     async def _check(self, caller: int) -> list[Thing]:
         heads = list_heads(await self._survey.list_work([caller]))
-        families = [one for pid in heads if (one := await self._survey.judge_family(pid))]
+        families = await self._survey.foresee_families(heads)
         foreseen = plan.foresee(self._cluster.state, self._node)
         unsaved = await self._ask_jobs(plan.list_leaving(foreseen, self._node), "check")
         held = plan.list_services(foreseen, self._node).items()
