@@ -27,6 +27,7 @@ MINUTES ?= 65
 DISKS ?= 1
 NODES ?= 3
 HOSTS ?= 1
+RUNTIMES ?= python,java,node
 LINKS := ssi-start ssi-add ssi-rm ssi-stop ssi-ls
 LIBRARY := $(PREFIX)/lib/ssi
 # -P keeps the directory one happens to be in off the module path.
@@ -42,7 +43,7 @@ help:
 	@echo 'make test-all       all tests, in parts, from where they stopped; PART=NAME runs one part'
 	@echo 'make test-status    which parts have passed on which commit'
 	@echo 'make check          linters and unit tests, without a build'
-	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS) NODES=$(NODES) HOSTS=$(HOSTS)'
+	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS) NODES=$(NODES) HOSTS=$(HOSTS) RUNTIMES=$(RUNTIMES)'
 	@echo 'make fuzz           the frames of porter, switch and launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
 	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench; ONLY=size writes bench/sizes.md'
 	@echo 'make reference      rewrite the generated pages of docs/reference'
@@ -126,7 +127,7 @@ soak: ALSO = $(if $(filter-out 1,$(HOSTS)),test)
 soak: setup $(TEST_STAMP)
 	bin/ssi build all
 	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) SOAK_NODES=$(NODES) SOAK_HOSTS=$(HOSTS) \
-		$(PYTEST) -qs $(SOAK)
+		SOAK_RUNTIMES=$(RUNTIMES) $(PYTEST) -qs $(SOAK)
 
 fuzz: $(TEST_STAMP)
 	FUZZ_SEED=$(SEED) FUZZ_MINUTES=$(MINUTES) $(PYTEST) -q tests/fuzz

@@ -17,6 +17,9 @@ from support.filecalls import calling, wait_for_return
 
 IMMUTABLE, APPEND_ONLY = 0x10, 0x20
 OFD_PID = -1
+OWNERS = pytest.mark.parametrize(
+    "owner", [pytest.param(0, id="root"), pytest.param(2000, id="normal", marks=pytest.mark.slow)]
+)
 
 
 def among(*values):
@@ -88,23 +91,25 @@ def pairs(trio):
         yield callers[:2], callers[2:]
 
 
-def begin(pair):
+def begin(pair, owner=0):
     top = f"/srv/oracle/{secrets.token_hex(8)}"
-    assert [pair[0]("enter", top), pair[0]("populate"), pair[1]("enter", top)] == [None] * 3
-    assert pair[0]("settle") == pair[1]("settle")
+    assert [pair[0]("enter", top), pair[0]("chown", "/", owner, -1)] == [None] * 2
+    assert [pair[0]("populate", user=owner), pair[1]("enter", top)] == [None] * 2
+    assert pair[0]("settle", user=owner) == pair[1]("settle", user=owner)
 
 
-def compare(pairs, steps):
+def compare(pairs, steps, owner=0):
+    """The files belong to `owner`, who also makes root's steps."""
     one_node, two_nodes = pairs
     for pair in pairs:
-        begin(pair)
+        begin(pair, owner)
     try:
         for who, user, *call in steps:
             # limits.md: a directory that another node has moved and removed has no "..".
             if ".." in str(call) and one_node[who]("is_removed"):
                 continue
-            right = one_node[who](*call, user=user)
-            assert two_nodes[who](*call, user=user) == right, call
+            right = one_node[who](*call, user=user or owner)
+            assert two_nodes[who](*call, user=user or owner) == right, call
     finally:
         right, found = one_node[1]("list_tree"), two_nodes[1]("list_tree")
     assert found == right
@@ -120,13 +125,14 @@ def test_a_call_after_a_change_by_another_node(pairs, name):
 @pytest.mark.parametrize(
     "runs", [pytest.param(15, marks=pytest.mark.short), int(os.environ.get("ORACLE_RUNS", "300"))]
 )
-def test_random_calls(pairs, runs):
+@OWNERS
+def test_random_calls(pairs, runs, owner):
     # A list that may be short shrinks well, and a long one finds more.
     @seed(int(os.environ.get("ORACLE_SEED", "1")))
     @settings(max_examples=runs, database=None, suppress_health_check=list(HealthCheck))
     @given(st.integers(1, 60).flatmap(lambda size: st.lists(STEP, min_size=size, max_size=size)))
     def check(steps):
-        compare(pairs, steps)
+        compare(pairs, steps, owner)
 
     check()
 
@@ -165,11 +171,12 @@ def check_conflicts(pairs, who):
     "runs",
     [pytest.param(3, marks=pytest.mark.short), int(os.environ.get("ORACLE_RUNS", "300")) // 10],
 )
-def test_random_locks(trio, pairs, runs):
+@OWNERS
+def test_random_locks(trio, pairs, runs, owner):
     """On one node the kernel's own table decides. On two, the locks go to dlm_controld and back."""
 
     def both(who, *call):
-        right, found = (pair[who](*call) for pair in pairs)
+        right, found = (pair[who](*call, user=owner) for pair in pairs)
         assert found == right, call
 
     @seed(int(os.environ.get("ORACLE_SEED", "1")))
@@ -177,7 +184,7 @@ def test_random_locks(trio, pairs, runs):
     @given(st.lists(TURN, min_size=6, max_size=6))
     def check(turns):
         for pair in pairs:
-            begin(pair)
+            begin(pair, owner)
         for who in 0, 1:
             both(who, *REOPEN[1])
         for who, (locks, closes) in zip(itertools.cycle((0, 1)), turns):

@@ -24,6 +24,7 @@ SETTINGS = Settings(
     minutes=float(os.environ.get("SOAK_MINUTES", "1.5")),
     disks=int(os.environ.get("SOAK_DISKS", "1")),
     hosts=int(os.environ.get("SOAK_HOSTS", "1")),
+    runtimes=tuple(os.environ.get("SOAK_RUNTIMES", "python").split(",")),
 )
 
 

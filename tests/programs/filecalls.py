@@ -309,10 +309,13 @@ def attempt(call, *args):
 
 def become(user):
     if user != os.geteuid():  # the C library interrupts all threads for a change
+        os.seteuid(0)
+        os.setegid(user)
         os.seteuid(user)
 
 
 os.umask(0)
+os.setgroups([])
 for line in sys.stdin:
     user, called, *arguments = json.loads(line)
     become(user)

@@ -38,6 +38,7 @@ ADMITS: dict[str, Collection[str]] = {
     "msg-in": CARRIED,
     "mq-in": CARRIED,
     "tree": MOVED,
+    "runtime": MOVED,
     "level": MOVED,
     "checkpoint": MOVED,
     "move": MOVED,

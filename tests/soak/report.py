@@ -25,7 +25,7 @@ def summarize(settings: Settings, journal: Journal) -> Iterator[str]:
     """Yield the lines that say what a run has done."""
     yield (
         f"make soak SEED={settings.seed} MINUTES={settings.minutes:g} DISKS={settings.disks} "
-        f"NODES={len(NODES)} HOSTS={settings.hosts}"
+        f"NODES={len(NODES)} HOSTS={settings.hosts} RUNTIMES={','.join(settings.runtimes)}"
     )
     for outcome in OK, REFUSED, FAILED:
         names = (one.workload for one in journal.operations if one.outcome == outcome)

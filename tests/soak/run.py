@@ -32,6 +32,7 @@ class Settings:
     disks: int
     hosts: int = 1
     """With the supervisor's own host."""
+    runtimes: tuple[str, ...] = ("python",)
 
 
 class Run:
@@ -51,7 +52,7 @@ class Run:
             self._journal.begin_fault("boot", node)
         self._measure()
         idle = list(self._journal.samples)
-        with workers.services(self._cluster) as port:
+        with workers.services(self._cluster, self._settings.runtimes) as port:
             with workers.host_client(self._journal, port, seed):
                 self._recover()
                 self._wait(self._find_untried, "each workload has succeeded")

@@ -9,16 +9,17 @@ import socket
 import subprocess
 import tarfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from soak import probes
 from soak.history import NODES, WRONG, Operation, steady_time
 from soak.journal import Journal
 from soak.node import network
-from soak.node.places import LOG, PORT, SHARED, STOP, STOPPED, USER
+from soak.node.places import LOG, PORT, RUNTIMES, SHARED, STOP, STOPPED, USER
 from soak.node.worker import Worker
 from support.clusters import Cluster
+from support.runtimes import install_runtime
 
 INSTALL = f"""\
 useradd {USER}
@@ -31,6 +32,7 @@ printf '%s\\n' 'path = /usr/bin/python3' 'args = -m soak.node.services keepalive
 echo 'soak:2345:respawn:/usr/bin/python3 -m soak.node.services respawn' >>/etc/inittab.ssi
 sync; telinit q; spawndaemon -U -r /etc/soak-server
 """
+ROUNDS = 10
 REMOVE = """\
 sed -i /^soak:/d /etc/inittab.ssi; telinit q; spawndaemon -k -d /usr/bin/python3
 """
@@ -119,9 +121,13 @@ class NodeWorkers:
 
 
 @contextlib.contextmanager
-def services(cluster: Cluster) -> Iterator[int]:
+def services(cluster: Cluster, runtimes: Iterable[str]) -> Iterator[int]:
     """Install the programs and run both services; yield the server's port on the host."""
     probes.run(cluster, 1, INSTALL, _pack())
+    for name in runtimes:
+        command = f"{install_runtime(cluster, name)} {ROUNDS}"
+        record = f"{{ echo {command}; runuser -u {USER} -- {command}; }} >{RUNTIMES}/{name}"
+        probes.run(cluster, 1, f"mkdir -p {RUNTIMES}; {record}; sync")
     with socket.create_server(("127.0.0.1", 0)) as unused:
         port = unused.getsockname()[1]
     cluster.ssi("publish", str(cluster.number), f"{port}:{PORT}")

@@ -41,6 +41,7 @@ WORKLOADS: dict[str, tuple[Action, float]] = {
     "level": (commands.level, 50),
     "ps": (commands.list_processes, 12),
     "tree": (moves.move_tree, 20),
+    "runtime": (moves.move_runtime, 40),
     "checkpoint": (moves.checkpoint, 40),
 }
 """Each workload's operation, and the mean seconds between two operations on one of three nodes."""

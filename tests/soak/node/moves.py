@@ -11,7 +11,7 @@ import time
 from soak.history import NODES
 from soak.node import tree
 from soak.node.commands import job, read_pids
-from soak.node.places import END, SHARED
+from soak.node.places import END, RUNTIMES, SHARED
 from soak.node.worker import Failed, Worker, Wrong, expect
 
 SAVED = f"""\
@@ -44,6 +44,23 @@ def move_tree(worker: Worker) -> None:
         if status := top.wait():
             raise Failed(f"status {status}: {output[-600:]}")
         expect(output, tree.predict(megabytes, lines), Wrong)
+
+
+def move_runtime(worker: Worker) -> None:
+    """Move a program of Python, Java or Node.js with its children while it works."""
+    chosen = worker.random.choice(sorted(RUNTIMES.iterdir()))
+    command, right = chosen.read_text().split("\n", 1)
+    targets = worker.choose_nodes(2)
+    worker.step(command)
+    with job(*command.split()) as (program, _, out):
+        for node in targets:
+            time.sleep(worker.random.uniform(0.5, 2))
+            worker.migrate(f"--tree {node} {program.pid}")
+        worker.step(f"wait for {program.pid}")
+        output = out.read().decode(errors="replace")
+        if status := program.wait():
+            raise Failed(f"status {status}: {output[-600:]}")
+        expect(output, right, Wrong)
 
 
 def checkpoint(worker: Worker) -> None:

@@ -7,6 +7,8 @@ USER = "soak"
 SHARED = Path("/srv/soak")
 END = SHARED / "end"
 """Ends the waiting processes that a failed operation has left."""
+RUNTIMES = SHARED / "runtimes"
+"""A file for each runtime: the command of its program, and then the output on one node."""
 ADDRESS, PORT = "192.168.50.200", 7000
 
 LOG = Path("/run/node/soak/log")
