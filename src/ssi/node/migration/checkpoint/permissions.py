@@ -77,7 +77,7 @@ def check_can_restore(caller: Caller) -> None:
     """Refuse unless a child of `caller` can become CRIU."""
     if caller.no_new_privileges:
         raise _refuse("the caller may get no new privileges, which `restart` needs")
-    if dropped := find_dropped(caller.capabilities):
+    if dropped := find_dropped(caller):
         raise _refuse(f"the caller has dropped {dropped}, which `restart` needs")
 
 

@@ -24,8 +24,7 @@ from functools import partial
 from pathlib import Path
 
 from ssi.node.base import cgroups, features, marks
-from ssi.node.base.caller import Caller, read_caller
-from ssi.node.base.capabilities import parse_capabilities
+from ssi.node.base.caller import Caller, parse_caller, read_caller
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import has_flag, is_ending, join_masks, list_pids, read_status
 from ssi.node.base.smallfiles import read_record
@@ -245,7 +244,7 @@ def find_lost(pid: int) -> str:
 
     Raises ProcessLookupError.
     """
-    return find_dropped(parse_capabilities(read_status(pid)))
+    return find_dropped(parse_caller(read_status(pid), has_user_namespace=False))
 
 
 def list_obstacles(
