@@ -55,6 +55,7 @@ def observed(cluster, pids):
     assert [set(seen) for seen in results] == [wanted] * 3
 
 
+@pytest.mark.short
 def test_a_process_is_seen_while_it_leaves_moves_on_and_comes_home(trio):
     with sleeping(trio, "exec sleep $0", 1) as pids, observed(trio, pids):
         for node in "231" * 3:

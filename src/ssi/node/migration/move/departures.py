@@ -337,6 +337,7 @@ class Departures:
         """Dump the process, and have the target restore the process; raises CannotMove."""
         dump = departure.dump
         check_accepted(await self._connections.close(departure.move, departure.pids))
+        await self._locator.notify_freeze(departure.move, departure.pids)
         dump.begin(connection)
         refused = asyncio.ensure_future(stream.answer())
         is_dumped = False
