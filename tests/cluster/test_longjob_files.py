@@ -31,7 +31,8 @@ cat removed link tree/leaf $shm | cksum; rm -r removed link tree $shm; mkdir new
 mv renamed new; mv moved new; echo more >>new/moved/inner
 sed -i s/1/11/ replaced; wc -c <truncated; : >truncated; echo line >>appended
 for name in overwritten large; do
-    cksum $name; printf change | dd of=$name bs=1 seek=$(($(wc -c <$name) / 2)) conv=notrunc 2>&-
+    cksum $name
+    printf change | dd of=$name bs=1 seek=$(($(wc -c <$name) / 2)) conv=notrunc status=none
 done
 rm open; stat -c %a linked; chmod 600 linked; ln linked second; echo line >>second
 cd ..; {DONE}; cd w; cksum <&3; find . -type f | sort | xargs cksum

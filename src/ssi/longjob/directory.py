@@ -107,7 +107,9 @@ class JobDirectory:
             with self.log.open("ab") as log:
                 log.write(os.fsencode(line))
             sync_path(self.log)
-        subprocess.run([f"{BIN}/logger", "-t", "longjob", f"{self.path}: {text}"], check=False)
+        # A message in keepalive's log would count as one of the job's changes.
+        argv = [f"{BIN}/logger", "-t", "longjob", f"{self.path}: {text}"]
+        subprocess.run(argv, capture_output=True, check=False)
 
     def ask_slot(self, verb: Verb, *more: str) -> Message | None:
         """Have ssid act on the job's slot; "show" returns the slot, if there is one."""

@@ -62,8 +62,12 @@ def opened(path: str | Path, flags: int) -> Iterator[int]:
 
 def set_mode(path: str, mode: int) -> None:
     with opened(path, os.O_PATH) as fd:
-        if not stat.S_ISLNK(os.fstat(fd).st_mode):
-            Path(f"/proc/self/fd/{fd}").chmod(stat.S_IMODE(mode))
+        try:
+            if not stat.S_ISLNK(os.fstat(fd).st_mode):
+                Path(f"/proc/self/fd/{fd}").chmod(stat.S_IMODE(mode))
+        except OSError as error:
+            error.filename = path
+            raise
 
 
 def write_all(fd: int, data: bytes, offset: int) -> None:

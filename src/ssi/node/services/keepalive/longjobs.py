@@ -8,11 +8,11 @@ sends the answer with the applet longjob-slot.
 from __future__ import annotations
 
 import asyncio
-import collections
 import contextlib
 import dataclasses
 import signal
 import time
+import weakref
 from typing import Literal
 
 from ssi.common.errors import SsiError
@@ -106,7 +106,7 @@ class Keepers:
     def __init__(self, cluster: Cluster, ics: Ics) -> None:
         self._cluster = cluster
         self._pending: dict[str, _Pending] = {}
-        self._turns: dict[str, asyncio.Lock] = collections.defaultdict(asyncio.Lock)
+        self._turns: weakref.WeakValueDictionary[str, asyncio.Lock] = weakref.WeakValueDictionary()
         ics.serve(
             AskKeeper.answered_by(self._answer_ask),
             FetchRequest.answered_by(self._answer_fetch),
@@ -115,7 +115,7 @@ class Keepers:
 
     async def ask(self, program: str, wanted: Wanted) -> str:
         """Return the keeper's refusal; "" if it has agreed, or has ended."""
-        async with self._turns[program]:
+        async with self._turns.setdefault(program, asyncio.Lock()):
             pending = self._pending[program] = _Pending(wanted)
             try:
                 return await self._wait(program, pending)
