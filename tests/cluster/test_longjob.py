@@ -260,9 +260,11 @@ def test_a_drain_leaves_a_job_that_cannot_be_saved_and_names_it(cluster):
 
 def test_a_shutdown_names_the_jobs_that_lose_work(cluster):
     job, other = start_unsavable(cluster), LongJob(cluster, AWAIT, every="1h")
-    said = cluster.try_run(1, "clusternode_shutdown", "2").err
-    assert f"long job {job.directory}/job of user 4242 is not saved" in said
-    assert f"{other.directory}/job" not in said
+    other.wait_for_file("ready")
+    for script in "shutdown +60 && shutdown -c", "clusternode_shutdown 2":
+        said = cluster.try_run(1, "sh", "-c", script).err
+        assert f"long job {job.directory}/job of user 4242 cannot be saved" in said
+        assert f"{other.directory}/job" not in said
     assert job.finish() == "begun\n"
     assert "the work since the start will be repeated" in job.read_log()
     other.finish()

@@ -64,7 +64,9 @@ def _is_taken(fd: int, key: str, value: str) -> bool:
 def _list_functions() -> frozenset[str]:
     """Return the patches' functions; the read takes too long for ssid's loop."""
     text = Path("/proc/kallsyms").read_text()
-    return frozenset(re.findall(r" ((?:cuse_|file_hold_|gfs2_|prctl_|pty_set_|unix_re)\w+)", text))
+    return frozenset(
+        re.findall(r" ((?:change_watch_|cuse_|file_hold_|gfs2_|prctl_|pty_set_|unix_re)\w+)", text)
+    )
 
 
 def _function(name: str) -> Callable[[], bool]:
@@ -151,6 +153,7 @@ ALL = (
     Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),
     Feature("positions", _function("file_hold_pos"), "inherited files are streams on another node"),
     Feature("waits", Path("/proc/self/wait_left_ns").exists, "a move restarts a sleep"),
+    Feature("changes", _function("change_watch_ask"), "a long job cannot resume after a crash"),
     Feature("transfers", Path("/proc/self/resume").exists, "a move cuts a blocked write short"),
     Feature("where", Path("/proc/self/where").exists, "a local process has no /proc/PID/goto"),
     Feature(

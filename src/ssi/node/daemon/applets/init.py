@@ -114,9 +114,13 @@ async def _go_down(call: Invocation) -> int:
     return 0
 
 
-async def _plan(call: Invocation, how: str, moment: float, text: str) -> None:
-    for line in await list_unsavable(call.cluster.state, call.ics):
+async def _warn_of_long_jobs(call: Invocation, node: int = 0) -> None:
+    for line in await list_unsavable(call.cluster.state, call.ics, node):
         await call.output.error(f"{line}; it will repeat the work since its last checkpoint\n")
+
+
+async def _plan(call: Invocation, how: str, moment: float, text: str) -> None:
+    await _warn_of_long_jobs(call)
     by = f"user {call.request.uid} on node{call.cluster.node}"
     shutdown = Shutdown(How(how), moment, by, text[:MAX_TEXT], ShutdownPhase.PLANNED)
     await call.cluster.commit(SetShutdown(shutdown), timeout_s=COMMIT_S)
@@ -138,6 +142,7 @@ async def _shut_node_down(call: Invocation) -> int:
     cause = f"clusternode_shutdown by user {call.request.uid} on node{call.cluster.node}"
     for are_away in False, True:
         call.endings.take(node, are_away=are_away)  # of an earlier boot
+    await _warn_of_long_jobs(call, node)
     await wait_handled(call.cluster, node)
     await call.cluster.commit_state(node, NodeState.SHUTDOWN, cause, timeout_s=COMMIT_S)
     # The services have timeouts of their own.

@@ -209,17 +209,9 @@ class Drain:
             left = await asyncio.wait_for(self._survey.list_work(), LIST_S)
             needy = await asyncio.wait_for(self._survey.list_needy(), LIST_S)
         reasons = {pid: staying.get(pid, "it began too late") for pid in left}
-        await self.endings.announce(reasons | await self._save_jobs(), are_away=False)
+        await self.endings.announce(reasons, are_away=False)
         await self.endings.announce(needy, are_away=True)
         self._space.ghosts.release(needy)
-
-    async def _save_jobs(self) -> dict[int, str]:
-        """Return the keepers of the long jobs that lose work, with the reasons."""
-        reasons = {}
-        for job in longjobs.list_jobs(self._cluster.state, self._node):
-            if refusal := await self._keepers.ask(job.program.name, "save"):
-                reasons[job.run.pid] = f"{longjobs.describe(job.program)} is not saved: {refusal}"
-        return reasons
 
     async def _save_all(self, staying: dict[int, str]) -> None:
         """Move families, and then parts of those that stay; `staying` gets the reasons.

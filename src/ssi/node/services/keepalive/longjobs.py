@@ -79,8 +79,8 @@ async def before_remote_command(cluster: Cluster, ics: Ics, pid: int) -> None:
                 raise SsiError(f"{describe(job.program)}: {refusal}")
 
 
-async def list_unsavable(state: State, ics: Ics) -> list[str]:
-    """Return a sentence for each long job of the cluster that cannot be saved now."""
+async def list_unsavable(state: State, ics: Ics, node: int = 0) -> list[str]:
+    """Return a sentence for each long job that cannot be saved now; by default of all nodes."""
 
     async def check(job: Instance) -> str:
         request = AskKeeper(job.program.name, "check")
@@ -89,7 +89,7 @@ async def list_unsavable(state: State, ics: Ics) -> list[str]:
                 return f"{describe(job.program)} cannot be saved: {refusal}"
         return ""
 
-    return list(filter(None, await asyncio.gather(*map(check, list_jobs(state)))))
+    return list(filter(None, await asyncio.gather(*map(check, list_jobs(state, node)))))
 
 
 @dataclasses.dataclass(slots=True)
