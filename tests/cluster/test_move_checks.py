@@ -48,6 +48,7 @@ STATES = {
     "cwd-dev-shm": "os.chdir('/dev/shm')",
     "cwd-run-node": "os.chdir('/run/node')",
     "cwd-proc": "os.chdir('/proc')",
+    "proc-of-a-thread": "in_thread(lambda: os.open(f'/proc/{threading.get_native_id()}', 0))",
     "namespace": "os.open('/proc/self/ns/uts', 0)",
     "hung-up-terminal": "os.close(os.openpty()[0])",
     "packet-pipe": "os.write(os.pipe2(os.O_DIRECT)[1], b'x')",

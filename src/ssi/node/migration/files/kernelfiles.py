@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import read_status
 from ssi.node.base.smallfiles import read_record
 from ssi.node.migration.criu.criu import KERNEL_FILE
 from ssi.node.migration.criu.images import CriuImage, edit
@@ -78,6 +79,8 @@ def can_reopen(pid: int, entry: str, inside: Insiders, *, to_leave: bool) -> boo
     path = parse(os.readlink(link))
     if path is None or not is_portable(path, pid, inside.pids, to_leave=to_leave):
         return False
+    if path.pid and _is_thread(path.pid):
+        return False
     # The kernel shows the access mode as the mode of the link.
     if entry != "cwd" and link.lstat().st_mode & stat.S_IWUSR:
         return False
@@ -92,14 +95,24 @@ def can_reopen(pid: int, entry: str, inside: Insiders, *, to_leave: bool) -> boo
 def find_half_read(
     frozen: Insiders, earlier: Mapping[int, Collection[tuple[int, str]]]
 ) -> Iterator[str]:
-    """Yield the files that frozen processes have just opened, and are reading; raises OSError.
+    """Yield the files that frozen processes have just opened, and had better close; raises OSError.
 
-    The rest of the text would not fit its beginning, and such a file is soon closed again.
+    The rest of a partly read text would not fit its beginning, and another process may end before
+    the restore.
     """
     for pid, opened in frozen.opened.items():
         for fd, name in set(opened).difference(earlier.get(pid, ())):
-            if parse(name) and _has_offset(pid, fd) and Path(f"/proc/{pid}/fd/{fd}").is_file():
-                yield f"process {pid} is in the middle of reading {name}"
+            if path := parse(name):
+                is_begun = _has_offset(pid, fd) and Path(f"/proc/{pid}/fd/{fd}").is_file()
+                if is_begun or path.pid not in {0, *frozen.pids}:
+                    yield f"process {pid} is in the middle of reading {name}"
+
+
+def _is_thread(pid: int) -> bool:
+    """Return whether an ID is of a local thread other than the first, which no other node finds."""
+    with contextlib.suppress(ProcessLookupError):
+        return read_status(pid)["Tgid"] != [str(pid)]
+    return False
 
 
 def _has_offset(pid: int, fd: int) -> bool:
