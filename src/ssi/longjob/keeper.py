@@ -251,10 +251,12 @@ class Keeper:
     def _follow(self, child: Child) -> int | None:
         """Return the job's exit status; None if the keeper was stopped."""
         ended, every_s = os.pidfd_open(child.pid), self._job.every_s
-        due_s = time.monotonic() + every_s
+        due_s, hurried_s = time.monotonic() + every_s, -every_s
         while child.poll() is None:
-            if self._report_loss():
-                due_s = min(due_s, time.monotonic() + AGAIN_S)
+            # Lost checkpoints are replaced early, but a job may lose each new one at once.
+            if self._report_loss() and time.monotonic() > hurried_s + every_s:
+                hurried_s = time.monotonic()
+                due_s = min(due_s, hurried_s + AGAIN_S)
             if self._is_stopping:
                 return self._stop_job(child)
             if self._wait(due_s - time.monotonic(), ended) and self._answer(child):
@@ -317,8 +319,10 @@ class Keeper:
             checkpoints.check_job(self._head)
         except (OSError, SsiError) as error:
             return str(error)
-        if self._failure:  # only an attempt shows whether there is room by now
-            self._try_to_save(child, kill=False)
+        if not self._failure or not self._tracker.sees_changes:
+            return ""
+        # Only an attempt shows whether there is room by now.
+        self._try_to_save(child, kill=False)
         return self._failure
 
     def _stop_job(self, child: Child) -> int | None:
