@@ -63,7 +63,7 @@ class Subject(Desk):
     def look_from(self, node):
         """Return the parent, the group, the session and each thread's start, by a node's /proc."""
         files = f"/proc/{self.pid}/stat /proc/{self.pid}/task/*/stat"
-        return self.run(node, f"cut -d' ' -f4-6,22 {files}; grep PPid /proc/{self.pid}/status")
+        return self.run(node, f"cut -d' ' -f4-6,22 {files} && grep PPid /proc/{self.pid}/status")
 
 
 WAYS = {
@@ -92,7 +92,7 @@ def test_a_restarted_tree_has_its_owners_and_its_start_times(trio):
     subject = Subject(trio, "{} | cat", "savable")
     subject.run(1, f"checkpoint --tree -k {subject.leader} saved")
     subject.detach(2, "restart saved")
-    trio.node(2).wait_until("grep", "-qx", "subject", f"/proc/{subject.pid}/comm")
+    trio.node(1).wait_until("sh", "-c", f"[ $(where_pid {subject.pid}) = 2 ]")
     # A restarted tree joins the group and the session of `restart`.
     joined = re.compile(
         r"(/task/\d+)?/(stat [56]|status NS(pgid|sid))|session|child.*(getsid|stat)"

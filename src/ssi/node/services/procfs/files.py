@@ -47,8 +47,7 @@ def read_file(place: ProcPath) -> bytes:
     if kind == stat.S_IFDIR:
         return "\n".join(os.listdir(path)).encode(errors="surrogateescape")
     with Path(path).open("rb") as file:
-        data = file.read(MAX_FILE)
-    return _as_userland(place, data) if place.below in {"stat", "status"} else data
+        return file.read(MAX_FILE)
 
 
 def _as_userland(place: ProcPath, data: bytes) -> bytes:
@@ -67,6 +66,8 @@ async def answer_file(request: ReadFile, call: Call) -> int:
         # The read may need a process's memory, which may be locked while the root is blocked.
         async with asyncio.timeout(TIMEOUT_S):
             data = await inspect_as(request.caller, place.pid, lambda: read_file(place))
+        if place.below in {"stat", "status"}:
+            data = _as_userland(place, data)  # needs ssid's own privileges
     except OSError as error:
         return error.errno or errno.EIO
     for start in range(0, len(data), CHUNK):
