@@ -158,7 +158,8 @@ def test_a_sandbox_of_a_package_holds(trio: Cluster) -> None:
     (pid,) = pids(trio, "redis-server")
     here = init_node(trio)
     status = trio.run(here, "cat", f"/proc/{pid}/status")
-    assert re.search(r"CapBnd:\s+0+\nCapAmb:\s+0+\nNoNewPrivs:\s+1", status)
+    assert re.search(r"CapBnd:\s+0+\nCapAmb:\s+0+\n", status)
+    assert "\nNoNewPrivs:\t1\n" in status
     assert "Read-only" in trio.try_run(here, "touch", f"/proc/{pid}/root/etc/x").err
     assert trio.run(here, "redis-cli", "save") == "OK\n"
 
