@@ -296,6 +296,20 @@ def test_a_restart_needs_the_right_to_open_each_path(cluster: Cluster) -> None:
         assert f"you cannot open {directory}/file: Permission denied" in refused.err
 
 
+@pytest.mark.parametrize(("access", "is_refused"), [("O_WRONLY", False), ("O_RDWR", True)])
+def test_a_restart_reads_no_write_only_file(cluster: Cluster, access, is_refused) -> None:
+    file = f"{DIRECTORY}/{access}"
+    cluster.run(1, "install", "-m", "622", "/dev/null", file)
+    opener = (
+        f"import os, sys; os.dup2(os.open('{file}', os.{access} | os.O_APPEND), 9); "
+        "os.execvp(sys.argv[1], sys.argv[1:])"
+    )
+    pid = start_sleep(cluster, f'python3 -c "{opener}" {USER}')
+    assert not attempt(cluster, 1, USER, f"checkpoint -k {pid} saved.{pid}").status
+    checked = attempt(cluster, 2, USER, f"restart --check saved.{pid}")
+    assert (bool(checked.status), f"cannot open {file}" in checked.err) == (is_refused,) * 2
+
+
 @pytest.mark.parametrize("caller", RESTRICTED[:3])
 def test_a_long_job_has_its_callers_capabilities(cluster: Cluster, caller: str) -> None:
     caller = caller.replace("=1000", "=65534")  # a job needs an account

@@ -23,6 +23,7 @@ def open_listener(directory: Path) -> socket.socket:
     fresh.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     with on_failure(listener.close):
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)  # for peer.peek_real_ids
         listener.bind(os.fspath(fresh))
         fresh.chmod(0o666)  # all users may call; each applet checks the caller's rights
         listener.listen(BACKLOG)

@@ -45,12 +45,27 @@ def read_peer(connection: socket.socket) -> Peer:
     return Peer(pid, uid, gid, _read_groups(connection))
 
 
-def read_peer_caller(connection: socket.socket, peer: Peer) -> Caller:
+def peek_real_ids(connection: socket.socket) -> tuple[int, int] | None:
+    """Return the real user and group of the next byte's sender; needs SO_PASSCRED.
+
+    Raises OSError, and BlockingIOError if there is no byte yet.
+    """
+    _, messages, _, _ = connection.recvmsg(1, socket.CMSG_SPACE(_CREDENTIALS.size), socket.MSG_PEEK)
+    for _, kind, data in messages:
+        if kind == socket.SCM_CREDENTIALS:
+            _, uid, gid = _CREDENTIALS.unpack(data)
+            return uid, gid
+    return None
+
+
+def read_peer_caller(
+    connection: socket.socket, peer: Peer, real_ids: tuple[int, int] | None
+) -> Caller:
     """Return the full credentials of `peer`; raises Denied, ProcessLookupError."""
     caller = read_caller(peer.pid)
     if _has_exited(connection):  # its PID may be another process's
         raise ProcessLookupError(peer.pid)
-    caller = limit_to_peer(caller, peer)
+    caller = limit_to_peer(caller, peer, real_ids)
     return caller if features.SECUREBITS else infer_noroot(caller)
 
 
@@ -63,19 +78,28 @@ def _has_exited(connection: socket.socket) -> bool:
         return is_readable(pidfd)
 
 
-def limit_to_peer(caller: Caller, peer: Peer) -> Caller:
+def limit_to_peer(caller: Caller, peer: Peer, real_ids: tuple[int, int] | None) -> Caller:
     """Return `caller` without the privileges that an exec may have added since its connect().
 
     A process can connect, leave the socket to a child, and execute a program that is set-user-ID
-    or has file capabilities. Such a program has no ambient capabilities. Raises Denied.
+    or has file capabilities. Such a program has no ambient capabilities, and the kernel has
+    recorded the effective IDs of the connect() and the real IDs of the request. Raises Denied.
     """
-    if (caller.uids[1], caller.gids[1]) != (peer.uid, peer.gid):
+    real, effective, _ = zip(caller.uids, caller.gids, strict=True)
+    if (real, effective) != (real_ids, (peer.uid, peer.gid)):
         raise Denied("the calling process has changed its user or group since it connected")
     sets = caller.capabilities
     if peer.uid or sets.securebits & SECBIT_NOROOT:
-        effective = sets.effective & sets.ambient
-        sets = dataclasses.replace(sets, effective=effective, permitted=sets.ambient)
-    return dataclasses.replace(caller, groups=peer.groups, capabilities=sets)
+        ambient = sets.effective & sets.ambient
+        sets = dataclasses.replace(sets, effective=ambient, permitted=sets.ambient)
+    return dataclasses.replace(
+        caller,
+        uids=(real[0], peer.uid, peer.uid),
+        gids=(real[1], peer.gid, peer.gid),
+        groups=peer.groups,
+        capabilities=sets,
+        fs_ids=None,
+    )
 
 
 def infer_noroot(caller: Caller) -> Caller:

@@ -26,7 +26,7 @@ from ssi.common.frames import Given, Reply
 from ssi.node.base.accepting import attend
 from ssi.node.base.caller import Caller
 from ssi.node.base.complaints import Complaints
-from ssi.node.base.peer import Peer, read_peer, read_peer_caller
+from ssi.node.base.peer import Peer, peek_real_ids, read_peer, read_peer_caller
 from ssi.node.base.processes import is_ending
 from ssi.node.cluster.ics.lines import Lines
 
@@ -147,12 +147,20 @@ class _Caller(Lines):
         super().__init__(connection)
         self.inbox = Inbox(lambda count: self.post(frames.encode_number(Reply.CREDIT, count)))
         self.call: asyncio.Future[frames.Call] = self._loop.create_future()
+        self.real_ids: tuple[int, int] | None = None
         self.has_gone = False
         self.error: ProtocolError | None = None
         self._task = asyncio.current_task()
         self._loop.add_reader(connection, self._on_readable)
 
     def _on_readable(self) -> None:
+        if not self.real_ids:
+            try:
+                self.real_ids = peek_real_ids(self._socket)
+            except BlockingIOError:
+                return
+            except OSError:
+                self._has_ended = True
         self._read()
         try:
             self._take_all()
@@ -325,7 +333,7 @@ class LocalServer:
                 peer.uid,
                 peer.gid,
                 peer.groups,
-                functools.partial(read_peer_caller, connection, peer),
+                functools.partial(read_peer_caller, connection, peer, caller.real_ids),
                 caller.inbox,
                 call.is_abridged,
             )

@@ -12,7 +12,14 @@ import pytest
 from ssi.common.errors import Denied
 from ssi.node.base.caller import Caller
 from ssi.node.base.capabilities import SECBIT_NOROOT, Capabilities
-from ssi.node.base.peer import Peer, infer_noroot, limit_to_peer, read_peer, read_peer_caller
+from ssi.node.base.peer import (
+    Peer,
+    infer_noroot,
+    limit_to_peer,
+    peek_real_ids,
+    read_peer,
+    read_peer_caller,
+)
 
 ALL = 0xFF
 
@@ -24,14 +31,27 @@ def make_caller(uid: int, sets: Capabilities) -> Caller:
 def test_a_peer_is_identified() -> None:
     near, far = socket.socketpair()
     with near, far:
-        caller = read_peer_caller(near, read_peer(near))
+        near.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+        far.send(b"x")
+        caller = read_peer_caller(near, read_peer(near), peek_real_ids(near))
+        assert near.recv(1) == b"x"
     assert (caller.pid, caller.uids) == (os.getpid(), os.getresuid())
     assert not caller.has_user_namespace
 
 
-def test_a_peer_that_has_changed_its_user_is_refused() -> None:
-    with pytest.raises(Denied, match="has changed its user"):
-        limit_to_peer(make_caller(0, Capabilities(ALL, ALL)), Peer(7, 1000, 0, ()))
+@pytest.mark.parametrize("ids", [(1000, 0, 0), (0, 1000, 0)])
+def test_a_peer_that_has_changed_an_id_is_refused(ids: tuple[int, int, int]) -> None:
+    same = (1000,) * 3
+    for caller in Caller(7, ids, same, ()), Caller(7, same, ids, ()):
+        with pytest.raises(Denied, match="has changed its user"):
+            limit_to_peer(caller, Peer(7, 1000, 1000, ()), (1000, 1000))
+
+
+def test_only_the_ids_that_the_kernel_has_recorded_count() -> None:
+    caller = Caller(7, (1, 2, 0), (3, 4, 0), (0,), fs_ids=(0, 0))
+    assert limit_to_peer(caller, Peer(7, 2, 4, (5,)), (1, 3)) == Caller(
+        7, (1, 2, 2), (3, 4, 4), (5,)
+    )
 
 
 @pytest.mark.parametrize(
@@ -41,7 +61,7 @@ def test_only_ambient_capabilities_count_unless_an_exec_grants_all(
     uid: int, securebits: int, expected: int
 ) -> None:
     sets = Capabilities(0b11, 0b11, 0b01, 0b01, ALL, securebits)
-    found = limit_to_peer(make_caller(uid, sets), Peer(7, uid, uid, ())).capabilities
+    found = limit_to_peer(make_caller(uid, sets), Peer(7, uid, uid, ()), (uid, uid)).capabilities
     assert found == dataclasses.replace(sets, effective=expected, permitted=expected)
 
 

@@ -139,7 +139,7 @@ def _list_accesses(belongings: Belongings) -> Iterator[tuple[NamedFile, int]]:
     """Yield each named file with the mode for access(2)."""
     for file in belongings.list_named():
         if file.writable:
-            yield file, os.W_OK if file.appends else os.R_OK | os.W_OK
+            yield file, os.W_OK if file.is_write_only else os.R_OK | os.W_OK
         else:
             yield file, os.X_OK if file == belongings.directory else os.R_OK
 

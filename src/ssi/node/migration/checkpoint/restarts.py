@@ -99,6 +99,12 @@ class _Restart(Progress):
 
     async def on_question(self, question: Question, number: int, asker: int) -> PluginAnswer:
         """Answer homecoming, and CRIU's plugin."""
+        if question in {Question.HOME, Question.READY} and self.stage >= ArrivalStage.READY:
+            # The caller can run homecoming again, and ssid checks only the first restore.
+            return PluginAnswer(Verdict.KILL)
+        return await self._answer(question, number, asker)
+
+    async def _answer(self, question: Question, number: int, asker: int) -> PluginAnswer:
         if self.copies and self.copies.knows(question, number):
             return await self.copies.answer(question, number, asker)
         terminals = dict(self.saved.terminals)

@@ -42,6 +42,7 @@ class NamedFile(Record):
     writable: bool = False
     """The process has opened the file for writing, or has a shared mapping that may write."""
     appends: bool = False
+    is_write_only: bool = False
 
 
 def _read_file(pid: int, name: str, flags: int = os.O_RDONLY) -> NamedFile | None:
@@ -64,7 +65,8 @@ def _read_file(pid: int, name: str, flags: int = os.O_RDONLY) -> NamedFile | Non
     changed = status.st_mtime_ns if stat.S_ISREG(status.st_mode) else 0
     writable = flags & os.O_ACCMODE != os.O_RDONLY and not flags & os.O_PATH
     appends = writable and bool(flags & os.O_APPEND)
-    return NamedFile(path, identify(link), _rights_of(status), size, changed, writable, appends)
+    modes = writable, appends, flags & os.O_ACCMODE == os.O_WRONLY
+    return NamedFile(path, identify(link), _rights_of(status), size, changed, *modes)
 
 
 def _rights_of(status: os.stat_result) -> str:

@@ -18,14 +18,17 @@ from ssi.node.base.caller import ROOT, Caller
 from ssi.node.base.capabilities import Capability
 from ssi.node.migration.checkpoint import saved
 from ssi.node.migration.checkpoint.permissions import check_saved, lower_limits
+from ssi.node.migration.checkpoint.restarts import _Restart
 from ssi.node.migration.checkpoint.saved import BadFile, SavedProcess, Source
 from ssi.node.migration.criu import rewrite
+from ssi.node.migration.criu.barrier import Question, Verdict
 from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.images import COMMON_MAGIC, CriuImage, Fields
 from ssi.node.migration.criu.rewrite import FileType, list_files
 from ssi.node.migration.files import belongings
 from ssi.node.migration.files.belongings import Belongings, NamedFile
+from ssi.node.migration.move.arrival import ArrivalStage
 from support.children import running
 
 KEY = b"k" * 32
@@ -218,6 +221,20 @@ def test_a_caller_needs_the_saved_capabilities() -> None:
     check_saved(saved, ROOT)
     with pytest.raises(CannotMove, match="has CAP_KILL, which you lack"):
         check_saved(saved, Caller(1, (1000,) * 3, (1000,) * 3, (7,)))
+
+
+def test_a_restart_restores_only_once(tmp_path: Path) -> None:
+    async def scene() -> None:
+        restart = _Restart(SAVED, Caller(os.getppid(), (0, 0, 0), (0, 0, 0), ()), tmp_path)
+        first = asyncio.create_task(restart.on_question(Question.READY, SAVED.pid, os.getpid()))
+        await restart.wait(ArrivalStage.READY)
+        restart.reach(ArrivalStage.CONTINUES)
+        for question in Question.READY, Question.HOME:
+            again = await restart.on_question(question, SAVED.pid, os.getpid())
+            assert again.verdict == Verdict.KILL
+        assert (await first).verdict == Verdict.CONTINUE
+
+    asyncio.run(scene())
 
 
 def test_limits_are_those_of_who_restarts() -> None:
