@@ -100,6 +100,19 @@ def test_a_stopped_process_takes_its_lock_along(trio):
     job.finish(1)
 
 
+def test_a_tree_comes_home_with_a_zombie_whose_ghost_is_not_reaped(trio):
+    """The ghost of a stopped parent reaps nothing."""
+    parent = "sleep 1000 & echo $! >child; kill -STOP $$; wait $!; echo $?"
+    stops = 'until grep -qs "^State:.T" /proc/$!/status; do sleep 0.1; done'
+    job = Job(trio, 2, f"sh -c '{parent}' 2>&- & {stops}; {AWAIT}; kill -CONT $!; wait", "137\n")
+    move(job, 3)
+    job.run(3, "kill -9 $(cat child)")
+    look = "cat /run/ssi/proc/$(cat child)/status"
+    wait_until(lambda: "State:\tZ" in job.run(2, look), "the ghost has ended")
+    move(job, 2)
+    job.finish(1)
+
+
 WORKERS = f"""
 import hashlib, os
 memory = bytearray(os.urandom(40 << 20))

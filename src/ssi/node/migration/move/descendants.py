@@ -58,10 +58,14 @@ class Descendants:
                 raise self._refuse(member.spec.pid, "its ghost has been killed") from error
         await self._table.family.dismiss(arrival.pid, [member.spec.pid for _, member in found])
 
+        # CRIU forks the family's zombies too. Init takes a second to reap their ghosts.
+        zombies = set(self._criu.list_threads(arrival.directory)).difference(arrival.pids)
+
         def list_taken() -> list[int]:
             left = {body.pid for body in self._bodies if body.phase is BodyPhase.LEFT}
             known = left | ghosts.pids | set(filter(self._table.held.reports_on, pids))
-            return [pid for pid in pids if pid in known or self._kernel.exists(pid)]
+            taken = [pid for pid in pids if pid in known or self._kernel.exists(pid)]
+            return [*taken, *filter(self._kernel.exists, zombies)]
 
         if not await wait_until(lambda: not list_taken(), timeout_s=ENDED_S):
             raise self._refuse(list_taken()[0], "its PID is taken")

@@ -98,6 +98,7 @@ class Criu:
     make_directory = staticmethod(capacity.make)
     remove_directory = staticmethod(capacity.remove)
     list_pending = staticmethod(rewrite.list_pending)
+    list_threads = staticmethod(rewrite.list_threads)
     find_highest = staticmethod(rewrite.find_highest)
     continue_clocks = staticmethod(rewrite.continue_clocks)
     restore_unsaved = staticmethod(unsaved.restore)
