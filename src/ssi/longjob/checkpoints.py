@@ -30,6 +30,8 @@ class Head(Value):
     paths: Sequence[str]
     appended: Mapping[str, int]
     """The sizes of the files that were open for appending."""
+    read_only: Mapping[str, int]
+    """The modification times of the regular files that the processes could not write."""
 
 
 def read_head(checkpoint: Path) -> Head:
@@ -42,7 +44,9 @@ def read_head(checkpoint: Path) -> Head:
         files = [one for member in members for one in member["belongings"]["files"]]
         paths = sorted({one["path"] for one in files})
         appended = {one["path"]: one["size"] for one in files if one["appends"]}
-        return Head(head["pid"], signature.decode().strip(), paths, appended)
+        times = {one["path"]: one["changed_ns"] for one in files if not one["writable"]}
+        read_only = {path: changed_ns for path, changed_ns in times.items() if changed_ns}
+        return Head(head["pid"], signature.decode().strip(), paths, appended, read_only)
     except (ValueError, KeyError, TypeError) as error:
         raise Void(f"{checkpoint} is damaged") from error
 

@@ -25,6 +25,9 @@ from ssi.common.wire import Natural, Record
 from ssi.longjob.directory import store, sync_path
 from ssi.longjob.files import write_all
 
+VOLATILE = "/dev/shm/", "/run/"
+"""A restart of the cluster empties these directories."""
+
 START = "start"
 """Takes the place of a checkpoint's signature for the job's start."""
 
@@ -45,6 +48,14 @@ class Created(Entry, kind="created"):
 
 class Renamed(Entry, kind="renamed"):
     target: str
+    moves_directory: bool = False
+    """False also if the call is expected to fail."""
+
+
+class Parent(Entry, kind="parent"):
+    """The directory of the following records, which another process must not replace."""
+
+    inode: Natural
 
 
 class Removed(Entry, kind="removed"):
@@ -90,8 +101,7 @@ class Copied(Attributes, kind="copied"):
 
 
 _KINDS: dict[str, type[Entry]] = {
-    kind.KIND: kind
-    for kind in (Created, Renamed, Removed, Written, Overwritten, Attributes, Directory, Copied)
+    kind.KIND: kind for kind in (*Entry.__subclasses__(), *Attributes.__subclasses__())
 }
 
 
@@ -193,7 +203,8 @@ class Journal:
         last = max((int(one.path.name) for one in self.list_segments()), default=0)
         segment = Segment(self.path / str(last + 1))
         segment.path.mkdir(mode=0o700)
-        for path in segment.records, segment.data:
+        # The job may be dead when the mark is set, and the disk full.
+        for path in segment.records, segment.data, segment.path / "mark.new":
             path.touch(mode=0o600)
         return segment
 

@@ -144,6 +144,8 @@ class Keeper:
         has_log = self._job.has_undo_log or self._directory.changes.exists()
         rollback = self._plan_rollback(head.signature) if has_log else None
         checkpoints.check(checkpoint, _list_restored(head, rollback))
+        if rollback:
+            rollback.check_unchanged(head.read_only)
         return head, rollback
 
     def _roll_back(self, rollback: Rollback | None, sizes: Mapping[str, int]) -> None:

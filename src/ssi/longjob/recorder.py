@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import dataclasses
 import errno
+import functools
 import itertools
 import os
+import re
 import stat
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from pathlib import Path
+from typing import Protocol
 
 from ssi.common.errors import SsiError
 from ssi.common.wire import Record
@@ -21,12 +24,14 @@ from ssi.longjob import files
 from ssi.longjob.directory import sync_path
 from ssi.longjob.files import CHUNK, look, parent_of
 from ssi.longjob.journal import (
+    VOLATILE,
     Attributes,
     Copied,
     Created,
     Directory,
     Entry,
     Overwritten,
+    Parent,
     Removed,
     Renamed,
     Segment,
@@ -39,8 +44,7 @@ NOTHING, EVERYTHING = range(0), range(END)
 
 _SHARED_MEMORY = "/dev/shm/"
 _NO_FILES = "/dev/", "/devfs/", "/proc/", "/sys/", "/run/ssi/"
-_VOLATILE = _SHARED_MEMORY, "/run/"
-"""A restart of the cluster empties these directories."""
+_CAP_FOWNER = 1 << 3
 _RENAME_NOREPLACE, _RENAME_EXCHANGE = 1, 2
 _NO_LINK = {errno.EXDEV, errno.EPERM, errno.EMLINK}
 
@@ -59,6 +63,18 @@ class OpenFile(Record):
     is_mapped: bool = False
 
 
+class Observer(Protocol):
+    """Notices other processes' changes to the recorded paths."""
+
+    def is_keepers(self, path: str) -> bool:
+        """Return whether a file is the keeper's business, although a descendant changes it."""
+
+    def watch_directory(self, path: str) -> bool:
+        """Return False if changes in the directory would go unnoticed."""
+
+    def watch_path(self, path: str) -> None: ...
+
+
 @dataclasses.dataclass(slots=True)
 class _Content:
     """What the segment has of a file's content."""
@@ -72,31 +88,37 @@ def _identify(status: os.stat_result) -> Identity:
     return status.st_dev, status.st_ino
 
 
+def _has_entries(path: str) -> bool:
+    with os.scandir(path) as entries:
+        return any(entries)
+
+
+@functools.cache
+def _overrides_owners() -> bool:
+    found = re.search(r"CapEff:\s*(\w+)", Path("/proc/self/status").read_text())
+    return bool(found and int(found[1], 16) & _CAP_FOWNER)
+
+
 def _may_change(path: str, status: os.stat_result | None) -> bool:
     """Return whether the job has the permission to add or remove a name."""
     parent = parent_of(path)
-    if not os.access(parent, os.W_OK | os.X_OK):
+    if not os.access(parent, os.W_OK | os.X_OK, effective_ids=True):
         return False
     above = os.lstat(parent)
-    is_protected = status and above.st_mode & stat.S_ISVTX
-    return not (status and is_protected) or os.geteuid() in {0, above.st_uid, status.st_uid}
+    if not status or not above.st_mode & stat.S_ISVTX:
+        return True
+    return os.geteuid() in {above.st_uid, status.st_uid} or _overrides_owners()
 
 
 class Recorder:
-    def __init__(
-        self,
-        segment: Segment,
-        ignored: tuple[str, ...],
-        volatile: set[str],
-        on_path: Callable[[str], None],
-    ) -> None:
-        """`ignored` has prefixes of paths. `on_path` learns of each path that gets a record."""
+    def __init__(self, segment: Segment, volatile: set[str], observer: Observer) -> None:
         self.segment = segment
         self.uses_other_disks = False
-        self._ignored = ignored
         self._volatile = volatile
         """The names that the job has made in volatile directories, in any segment."""
-        self._on_path = on_path
+        self._observer = observer
+        self._parents: dict[str, bool] = {}
+        """The directories that have a record, and whether each is watched."""
         self._device = segment.path.stat().st_dev
         self._numbers = itertools.count()
         self._new: set[str] = set()
@@ -112,7 +134,7 @@ class Recorder:
         """Record the files that a paused job can change without a system call, or others can."""
         opened = [one for one in opened if not self._is_ignored(one.path)]
         self._volatile -= {
-            path for path in self._volatile if not (path.startswith(_VOLATILE) and look(path))
+            path for path in self._volatile if not (path.startswith(VOLATILE) and look(path))
         }
         whole = {one.path for one in opened if one.is_mapped} | self._volatile
         # A rollback goes backwards, and makes the directories first.
@@ -158,7 +180,8 @@ class Recorder:
     # -- records -----------------------------------------------------------------------------------
 
     def _is_ignored(self, path: str) -> bool:
-        return path.startswith(_NO_FILES + self._ignored) and not path.startswith(_SHARED_MEMORY)
+        is_special = path.startswith(_NO_FILES) and not path.startswith(_SHARED_MEMORY)
+        return is_special or self._observer.is_keepers(path)
 
     def _is_new(self, path: str, status: os.stat_result) -> bool:
         is_file = not stat.S_ISDIR(status.st_mode)
@@ -177,10 +200,20 @@ class Recorder:
             for parent in filter(look, self._unsynced):
                 sync_path(Path(parent))
             self._unsynced, self.uses_other_disks = parents, True
-        self.segment.add(entry, sync=not is_ordered)
         for path in paths:
             if parent_of(path) != os.fspath(self.segment.path):
-                self._on_path(path)
+                self._watch(path)
+        self.segment.add(entry, sync=not is_ordered)
+
+    def _watch(self, path: str) -> None:
+        parent = parent_of(path)
+        if parent not in self._parents:
+            self.segment.add(Parent(parent, os.lstat(parent).st_ino), sync=False)
+            self._parents[parent] = self._observer.watch_directory(parent)
+        if self._parents[parent]:
+            self._observer.watch_path(path)
+        else:
+            self.segment.foreign.add([path])
 
     def _copy(self, path: str) -> str:
         """Copy a regular file into the segment, with its mode and times; return the copy's path."""
@@ -220,13 +253,14 @@ class Recorder:
         if path not in self._new:
             self._add(Created(path, appends))
             self._new.add(path)
-        if path.startswith(_VOLATILE):
+        if path.startswith(VOLATILE):
             self._volatile.add(path)
 
     def _remove(self, path: str, status: os.stat_result) -> None:
         if stat.S_ISDIR(status.st_mode):
             self._add(Directory(path, *Attributes.list_fields(status)))
             self._new.discard(path)
+            self._parents.pop(path, None)
         elif not self._is_new(path, status):
             self._add(Removed(path, self._keep(path, status)))
             self._old.add(_identify(status))
@@ -267,9 +301,14 @@ class Recorder:
         if self._is_new(path, status):
             self._create(target)
             return
-        self._add(Renamed(path, target))
+        is_occupied = is_directory and bool(replaced) and _has_entries(target)
+        will_fail = is_occupied or target.startswith(f"{path}/")
+        self._add(Renamed(path, target, is_directory and not will_fail))
         self._old.add(_identify(status))
-        self._new -= self._new.copy() if is_directory else {path, target}
+        self._new -= {path, target}
+        if is_directory:
+            self._new.clear()
+            self._parents.clear()
         moved = [one for one in self._volatile if f"{one}/".startswith(f"{path}/")]
         self._volatile.update(target + one.removeprefix(path) for one in moved)
 
@@ -293,7 +332,7 @@ class Recorder:
             self._old.add(_identify(status))
             self._add(Attributes(path, *Attributes.list_fields(status)))
             return NOTHING
-        if change.kind is Kind.TRUNCATE and not os.access(path, os.W_OK):
+        if change.kind is Kind.TRUNCATE and not os.access(path, os.W_OK, effective_ids=True):
             return NOTHING
         content = self._note_write(path, status, appends=change.start == APPEND)
         if content.only_appends:

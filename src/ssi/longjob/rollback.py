@@ -15,7 +15,7 @@ import fcntl
 import os
 import stat
 import struct
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path, PurePath
 
 from ssi.common.errors import ProtocolError, SsiError
@@ -23,12 +23,14 @@ from ssi.longjob import files
 from ssi.longjob.directory import sync_path
 from ssi.longjob.files import look, parent_of
 from ssi.longjob.journal import (
+    VOLATILE,
     Attributes,
     Copied,
     Created,
     Directory,
     Entry,
     Overwritten,
+    Parent,
     Removed,
     Renamed,
     Segment,
@@ -50,23 +52,71 @@ def _is_below(path: str, others: Collection[str]) -> bool:
     return path in others or any(os.fspath(one) in others for one in PurePath(path).parents)
 
 
+def _rename(path: str, entry: Renamed) -> str:
+    """Return a path's name after a rename of the file or of a directory above it."""
+    is_affected = f"{path}/".startswith(f"{entry.path}/")
+    return entry.target + path.removeprefix(entry.path) if is_affected else path
+
+
+def _follow(path: str, later: Iterable[Entry]) -> list[str]:
+    """Return a directory's successive names, and an empty one if the job may have removed it."""
+    names, removed = [path], []
+    for entry in later:
+        if isinstance(entry, Renamed) and (name := _rename(names[-1], entry)) != names[-1]:
+            names.append(name)
+        elif isinstance(entry, Directory) and entry.path == names[-1]:
+            removed = [""]
+    return names + removed
+
+
+def _find_directories(entries: Sequence[Entry]) -> Iterator[tuple[Parent, list[str]]]:
+    """Yield each directory with records, and its names."""
+    later: collections.deque[Entry] = collections.deque()
+    for entry in reversed(entries):
+        if isinstance(entry, Parent):
+            yield entry, _follow(entry.path, later)
+        elif isinstance(entry, Directory) or (isinstance(entry, Renamed) and entry.moves_directory):
+            later.appendleft(entry)
+
+
+def _is_replaced(parent: Parent, names: Sequence[str]) -> bool:
+    """The last rename may not have happened."""
+    found = {status.st_ino for status in map(look, names if names[-1] else ()) if status}
+    return bool(found) and parent.inode not in found
+
+
 def _was_changed(path: str, entries: Sequence[Entry], deadline_ns: int) -> bool:
-    """Return whether a file was written or replaced after the job's last moment."""
-    status = look(path)
+    """Return whether a file was written or put in place after the job's last moment."""
+    status, last = look(path), entries[-1]
     if not status or stat.S_ISDIR(status.st_mode) or status.st_ctime_ns <= deadline_ns:
         return False
-    last = entries[-1]
-    is_replaced = isinstance(last, Written) and last.inode != status.st_ino
-    return is_replaced or status.st_mtime_ns > deadline_ns
+    # Only the mode or the number of links is new if the file is still as it was recorded.
+    if isinstance(last, Written):
+        now = status.st_ino, status.st_size, status.st_mtime_ns
+        return now != (last.inode, last.size, last.modified_ns)
+    return not isinstance(last, Copied) or last.modified_ns != status.st_mtime_ns
 
 
-def _is_harmless(path: str, entries: Sequence[Entry]) -> bool:
+def _is_harmless(names: Iterable[str], entries: Sequence[Entry]) -> bool:
     """Return whether the job can go on if another process's version of a file remains."""
     if _only_appends(entries) or all(type(one) is Attributes for one in entries):
         return True
-    status = look(path)
-    is_file = status and not stat.S_ISDIR(status.st_mode)
+    is_file = any(status and not stat.S_ISDIR(status.st_mode) for status in map(look, names))
     return not is_file and all(isinstance(one, Created) for one in entries)
+
+
+def _find_modified_ns(path: str, entries: Iterable[Entry]) -> int | None:
+    """Return the time that a file will have after the rollback; None if the file is missing."""
+    names = [path]
+    for entry in entries:
+        if isinstance(entry, Renamed):
+            names.append(_rename(names[-1], entry))
+        elif entry.path == names[-1] and isinstance(entry, Removed):
+            names.append(entry.kept)
+        elif entry.path == names[-1] and isinstance(entry, Written | Attributes):
+            return entry.modified_ns
+    found = map(look, dict.fromkeys(reversed(names)))
+    return next((status.st_mtime_ns for status in found if status), None)
 
 
 def _list_missing(entries: Sequence[Entry]) -> Iterator[str]:
@@ -109,21 +159,22 @@ class Rollback:
             self._records = [segment.read() for segment in chain]
         except ProtocolError as error:
             raise Void(f"the log of the job's changes is damaged: {error}") from error
-        entries = [entry for records in self._records for _, entry in records]
+        recorded = [entry for records in self._records for _, entry in records]
+        entries = self._entries = [one for one in recorded if not isinstance(one, Parent)]
         self._by_path: dict[str, list[Entry]] = collections.defaultdict(list)
         for entry in entries:
             self._by_path[entry.path].append(entry)
             if isinstance(entry, Renamed):
                 self._by_path[entry.target].append(entry)
-        self._foreign = {path for segment in chain for path in segment.foreign.read()}
-        self._foreign = {
-            path
-            for path, its in self._by_path.items()
-            if path not in own and (path in self._foreign or _was_changed(path, its, deadline_ns))
-        }
-        for path in sorted(self._foreign):
-            if not _is_harmless(path, self._by_path[path]):
-                raise Void(f"both the job and another process have changed {path} since")
+        earlier = {path for segment in chain for path in segment.restored.read()}
+        self._directories: dict[str, set[str]] = collections.defaultdict(set)
+        for parent, names in _find_directories(recorded):
+            self._directories[parent.path].update(filter(None, names))
+            is_remade = any(_is_below(name, earlier) for name in names)
+            may_be_new = is_remade or f"{parent.path}/".startswith(VOLATILE)
+            if not may_be_new and _is_replaced(parent, names):
+                raise Void(f"{parent.path} is another directory by now")
+        self._foreign = set(self._find_foreign(deadline_ns, own))
         self._renamed = {one.path for one in entries if isinstance(one, Renamed)}
         self._left = self._foreign | {
             path
@@ -133,8 +184,26 @@ class Rollback:
         }
         for path in _list_missing([one for one in entries if one.path not in self._left]):
             raise Void(f"{path} is not there any more")
-        self._restored = chain[0].restored.read() | (self._by_path.keys() - self._left)
+        self._restored = earlier | (self._by_path.keys() - self._left)
         self.copied = {one.path for one in entries if isinstance(one, Copied | Directory)}
+
+    def _find_foreign(self, deadline_ns: int, own: Collection[str]) -> Iterator[str]:
+        """Yield the recorded paths that others have changed, under any name; raises Void."""
+        reported = {path for segment in self._chain for path in segment.foreign.read()}
+        for path, its in self._by_path.items():
+            parents = self._directories.get(parent_of(path), ())
+            names = {path, *(os.fspath(PurePath(one, PurePath(path).name)) for one in parents)}
+            is_late = any(_was_changed(name, its, deadline_ns) for name in names)
+            if path not in own and (is_late or names & reported):
+                if not _is_harmless(names, its):
+                    raise Void(f"both the job and another process have changed {path} since")
+                yield path
+
+    def check_unchanged(self, times: Mapping[str, int]) -> None:
+        """Raise Void unless the files that the job was reading will have these times again."""
+        for path, modified_ns in times.items():
+            if self.restores(path) and _find_modified_ns(path, self._entries) != modified_ns:
+                raise Void(f"{path} has been changed since")
 
     def list_shared(self) -> list[str]:
         """Return the files that are not cut back, because others have appended to them too."""
@@ -173,6 +242,8 @@ class Rollback:
 
 def _undo(entry: Entry, segment: Segment) -> None:
     """The result is on the disk when this returns."""
+    if isinstance(entry, Parent):
+        return
     status = look(entry.path)
     if isinstance(entry, Overwritten):
         _write_back(entry, segment)
@@ -228,7 +299,11 @@ def _put_back(entry: Removed, status: os.stat_result | None) -> None:
 def _writing(path: str, flags: int = 0) -> Iterator[int]:
     """The job may have written through a descriptor to a file without write permission."""
     status = look(path)
-    mode = status.st_mode if status and not os.access(path, os.R_OK | os.W_OK) else None
+    mode = (
+        status.st_mode
+        if status and not os.access(path, os.R_OK | os.W_OK, effective_ids=True)
+        else None
+    )
     if mode is not None:
         files.set_mode(path, mode | stat.S_IRUSR | stat.S_IWUSR)
     with files.opened(path, os.O_RDWR | flags) as fd:

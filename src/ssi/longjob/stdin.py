@@ -74,6 +74,10 @@ class Input:
         self._abandoned = self.path.with_suffix(".abandoned")
 
     @property
+    def paths(self) -> tuple[Path, ...]:
+        return self.path, self._incomplete, self._lost, self._abandoned
+
+    @property
     def is_incomplete(self) -> bool:
         return self._incomplete.exists()
 
@@ -88,7 +92,7 @@ class Input:
             self._abandoned.touch()
 
     def remove(self) -> None:
-        for path in self.path, self._incomplete, self._lost, self._abandoned:
+        for path in self.paths:
             path.unlink(missing_ok=True)
 
     # -- in the command ----------------------------------------------------------------------------

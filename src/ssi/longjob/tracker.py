@@ -15,9 +15,9 @@ import traceback
 from collections.abc import Callable, Collection, Iterable
 
 from ssi.longjob.directory import JobDirectory
-from ssi.longjob.files import parent_of
 from ssi.longjob.journal import ALIVE_S, Journal, Mark
 from ssi.longjob.recorder import EVERYTHING, OpenFile, Recorder, Unrecordable
+from ssi.longjob.stdin import Input
 from ssi.longjob.watch import Change, Watch
 
 KEPT = 2
@@ -40,7 +40,8 @@ class Tracker:
     def __init__(self, directory: JobDirectory, on_loss: Callable[[str], None]) -> None:
         """`on_loss` gets the reason why the log has ended, in any thread."""
         self.journal = Journal(directory.changes)
-        self._ignored = os.fspath(directory.fresh), os.fspath(directory.input)
+        self._fresh = os.fspath(directory.fresh)
+        self._inputs = set(map(os.fspath, Input(directory).paths))
         self._on_loss = on_loss
         self._lock = threading.RLock()
         self._recorder: Recorder | None = None
@@ -48,6 +49,8 @@ class Tracker:
         self._volatile: set[str] = set()
         self._recorded: dict[str, int] = {}
         """The paths with records, and the number of the last checkpoint before each."""
+        self._directories: dict[str, int] = {}
+        """The watched directories, likewise."""
         self._checkpoints = 0
         self._is_alive = self._uses_other_disks = False
         self._alive_lock = threading.Lock()
@@ -86,7 +89,7 @@ class Tracker:
             self._record(None)
             segment = self.journal.add_segment()
             try:
-                recorder = Recorder(segment, self._ignored, self._volatile, self._note_path)
+                recorder = Recorder(segment, self._volatile, self)
                 recorder.begin(opened)
             except OSError:
                 segment.remove()
@@ -109,8 +112,9 @@ class Tracker:
             self.journal.keep_last(KEPT)
             oldest = self._checkpoints - KEPT
             self._recorded = {path: at for path, at in self._recorded.items() if at >= oldest}
+            self._directories = {path: at for path, at in self._directories.items() if at >= oldest}
             if self._watch:
-                self._watch.keep_directories(set(map(parent_of, self._recorded)))
+                self._watch.keep_directories(set(self._directories))
 
     def release(self, inodes: Collection[int]) -> None:
         """Let the removed files that the job has open lose their last name."""
@@ -157,13 +161,19 @@ class Tracker:
             self._on_loss(str(error))
         return EVERYTHING
 
-    def _note_path(self, path: str) -> None:
+    def is_keepers(self, path: str) -> bool:
+        return path in self._inputs or f"{path}.".startswith(f"{self._fresh}.")
+
+    def watch_directory(self, path: str) -> bool:
+        self._directories[path] = self._checkpoints
+        return not self._watch or self._watch.add_directory(path)
+
+    def watch_path(self, path: str) -> None:
         self._recorded[path] = self._checkpoints
-        if self._watch:
-            self._watch.add_directory(parent_of(path))
 
     def _note_foreign(self) -> None:
-        paths = self._recorded.keys() & set(self._watch.read_foreign() if self._watch else ())
+        changed = self._watch.read_foreign() if self._watch else ()
+        paths = {path for path in changed if path in self._recorded}
         if paths and self._recorder:
             self._recorder.segment.foreign.add(paths)
             for path in paths:

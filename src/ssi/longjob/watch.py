@@ -30,6 +30,8 @@ _EVENT = struct.Struct("=iIII")
 _BUFFER = 2**16
 _MODIFIED_MOVED_CREATED_DELETED = 0x3C2
 _OVERFLOW = 0x4000
+_FLOOD = 1000
+"""An overflow after fewer events only says that a node has died, with its last changes."""
 
 
 class Kind(enum.IntEnum):
@@ -65,8 +67,8 @@ class Watch:
         self.fds = changes, inotify
         self._inotify, self._changes = inotify, changes
         self._libc = ctypes.CDLL(None)
-        self._directories: dict[int, str] = {}
-        self._watched: set[str] = set()
+        self._directories: dict[int, set[str]] = {}
+        """By watch descriptor, all the names that a directory has had."""
 
     @classmethod
     def open(cls) -> Watch | None:
@@ -96,36 +98,40 @@ class Watch:
         os.write(self._changes, _ANSWER.pack(change.id, covered.start, covered.stop))
 
     def reset(self) -> None:
-        """Have the kernel report all writes again, and forget the watched directories' names."""
+        """Have the kernel report all writes again."""
         os.write(self._changes, _ANSWER.pack(0, 0, 0))
-        self._watched.clear()
 
-    def add_directory(self, path: str) -> None:
-        """Watch other processes' changes in a directory, if it is readable and a watch is free."""
-        if path not in self._watched:
-            name, mask = os.fsencode(path), _MODIFIED_MOVED_CREATED_DELETED
-            if (number := self._libc.inotify_add_watch(self._inotify, name, mask)) >= 0:
-                self._directories[number] = path
-                self._watched.add(path)
+    def add_directory(self, path: str) -> bool:
+        """Watch other processes' changes; False if no watch is free, or `path` is not readable."""
+        name, mask = os.fsencode(path), _MODIFIED_MOVED_CREATED_DELETED
+        number: int = self._libc.inotify_add_watch(self._inotify, name, mask)
+        if number >= 0:
+            self._directories.setdefault(number, set()).add(path)
+        return number >= 0
 
     def keep_directories(self, paths: set[str]) -> None:
         """Stop watching all other directories."""
-        for number, path in list(self._directories.items()):
-            if path not in paths:
+        for number, names in list(self._directories.items()):
+            names.intersection_update(paths)
+            if not names:
                 self._libc.inotify_rm_watch(self._inotify, number)
                 del self._directories[number]
-                self._watched.discard(path)
 
-    def read_foreign(self) -> Iterator[str]:
-        """Yield the paths that other processes have changed."""
+    def _read_events(self) -> Iterator[tuple[int, int, str]]:
         with contextlib.suppress(BlockingIOError):
             while data := os.read(self._inotify, _BUFFER):
                 offset = 0
                 while offset < len(data):
                     number, mask, _, length = _EVENT.unpack_from(data, offset)
                     offset += _EVENT.size + length
-                    name = os.fsdecode(data[offset - length : offset].rstrip(b"\0"))
-                    if name and number in self._directories:
-                        yield f"{self._directories[number].rstrip('/')}/{name}"
-                    elif not mask & _OVERFLOW:  # the directory is gone
-                        self._watched.discard(self._directories.pop(number, ""))
+                    yield number, mask, os.fsdecode(data[offset - length : offset].rstrip(b"\0"))
+
+    def read_foreign(self) -> Iterator[str]:
+        """Yield the paths that other processes have changed."""
+        for count, (number, mask, name) in enumerate(self._read_events()):
+            if mask & _OVERFLOW and count >= _FLOOD:
+                raise OSError(
+                    "other processes have changed too many files in the job's directories"
+                )
+            for directory in self._directories.get(number, ()) if name else ():
+                yield f"{directory.rstrip('/')}/{name}"

@@ -38,11 +38,20 @@ class Job:
         self.top.mkdir(parents=True)
         self.journal = Journal(top.resolve() / "changes")
         self.journal.create()
-        self.recorder, self.covered = None, {}
+        self.recorder, self.covered, self.can_watch = None, {}, True
+
+    def is_keepers(self, _):
+        return False
+
+    def watch_directory(self, _):
+        return self.can_watch
+
+    def watch_path(self, _):
+        pass
 
     def checkpoint(self, name, *opened):
         segment = self.journal.add_segment()
-        self.recorder, self.covered = Recorder(segment, (), set(), lambda _: None), {}
+        self.recorder, self.covered = Recorder(segment, set(), self), {}
         self.recorder.begin(opened)
         segment.set_mark(Mark(name, segment.records.stat().st_size))
         return self.read_tree()
@@ -217,6 +226,74 @@ def test_a_file_that_another_process_has_written_too_voids_the_checkpoint(job):
         job.plan("saved", change_later(job.top / "a", "other"))
 
 
+def wait_past(path):
+    """Return a deadline after a file's last change, and before any further one."""
+    deadline_ns = path.stat().st_ctime_ns
+    probe = path.parents[1] / "probe"
+    while probe.touch() or probe.stat().st_ctime_ns <= deadline_ns:
+        pass
+    return deadline_ns
+
+
+def test_an_old_file_that_was_put_in_place_of_the_jobs_is_not_removed(job):
+    (job.top / "b").write_text("the user's")
+    job.checkpoint("saved")
+    job.write("a", b"job", 0)
+    deadline_ns = wait_past(job.top / "a")
+    (job.top / "b").rename(job.top / "a")
+    with pytest.raises(Void, match="both the job and another process"):
+        job.plan("saved", deadline_ns)
+
+
+def test_the_files_of_a_directory_that_was_put_in_place_are_not_removed(job):
+    for name in "ab":
+        (job.top / name).mkdir()
+    (job.top / "b/x").write_text("the user's")
+    job.checkpoint("saved")
+    job.write("a/x", b"job", 0)
+    (job.top / "a").rename(job.top / "c")
+    (job.top / "b").rename(job.top / "a")
+    with pytest.raises(Void, match="a is another directory"):
+        job.plan("saved")
+
+
+@pytest.mark.parametrize("is_reported", [False, True])
+def test_a_change_below_a_directory_that_the_job_has_renamed_is_noticed(job, is_reported):
+    job.checkpoint("saved")
+    job.call(Kind.CREATE, os.mkdir, "a")
+    job.write("a/x", b"job", 0)
+    job.call(Kind.RENAME, os.rename, "a", "b")
+    deadline_ns = change_later(job.top / "b/x", "other")
+    if is_reported:
+        job.recorder.segment.foreign.add([str(job.top / "b/x")])
+    with pytest.raises(Void, match="both the job and another process"):
+        job.plan("saved", 2**63 if is_reported else deadline_ns)
+
+
+def test_a_file_in_a_directory_that_cannot_be_watched_is_not_cut(job):
+    job.write("a", b"first ")
+    job.checkpoint("saved")
+    job.can_watch = False
+    job.write("a", b"job")
+    job.plan("saved").run()
+    assert (job.top / "a").read_text() == "first job"
+
+
+def test_an_input_that_has_changed_before_the_job_removed_it_voids_the_checkpoint(job):
+    for name in "ab":
+        job.write(name, b"input")
+        os.utime(job.top / name, ns=(5, 5))
+    job.checkpoint("saved")
+    change_later(job.top / "b", "more")
+    job.call(Kind.RENAME, os.rename, "a", "c")
+    job.write("c", b"job")
+    for name in "bc":
+        job.call(Kind.UNLINK, os.unlink, name)
+    job.plan("saved").check_unchanged({str(job.top / "a"): 5})
+    with pytest.raises(Void, match="b has been changed since"):
+        job.plan("saved").check_unchanged({str(job.top / "b"): 5})
+
+
 def test_the_lines_of_others_survive_each_rollback(job):
     job.write("a", b"first ")
     job.checkpoint("saved", OpenFile(str(job.top / "a"), appends=True))
@@ -261,10 +338,11 @@ def test_a_rollback_follows_no_link_that_was_put_in_its_way(job, tmp_path):
     (job.top / "a").mkdir()
     job.checkpoint("saved")
     job.write("a/x", b"job")
+    rollback = job.plan("saved")
     (job.top / "a").rename(tmp_path / "elsewhere")
     (job.top / "a").symlink_to(tmp_path / "elsewhere")
     with pytest.raises(NotADirectoryError):
-        job.plan("saved").run()
+        rollback.run()
     assert (tmp_path / "elsewhere/x").exists()
 
 
