@@ -48,8 +48,8 @@ def test_codespell_finds_nothing() -> None:
     directories = [
         name for name in ("docs", "image", "native", "README.md") if (TOP / name).exists()
     ]
-    # These are names of programs and of their commands, and some of the kernel's.
-    names = "chage,filp,iif,iput,nd,passt,pasta,reenable,sems"
+    # These are names of programs and of their commands, and words in the kernel's sources.
+    names = "chage,filp,iif,iput,nd,passt,pasta,reenable,rewriten,sems,struc"
     check_tool("codespell", "--ignore-words-list", names, "--skip=xterm", *PYTHON, *directories)
 
 

@@ -54,7 +54,7 @@ def nodes() -> Nodes:
 
 @pytest.fixture
 def running(tmp_path: Path, nodes: Nodes) -> Iterator[Serving]:
-    space = SimpleNamespace(departures=nodes, obstacles=nodes, members=nodes)
+    space = SimpleNamespace(departures=nodes, move_checks=nodes, members=nodes)
     with serving(tmp_path, space=space) as found:
         yield found
 
