@@ -11,6 +11,9 @@
 #include <sys/stat.h>
 #include <termios.h>
 
+#define GHOST_PROGRAM "/usr/bin/onnode"
+
+enum { PATH_ROOM = 40, STATUS_ROOM = 512 };
 enum { MOST_HELD = 64 }; /* higher descriptors are the ghost's own (../bin/onnode.c) */
 
 static uint64_t ghost_of(uint64_t number)
@@ -94,6 +97,50 @@ static bool is_refused(const struct call *call)
 	return call->head.operation == OPERATION_READ && in_background(call->end);
 }
 
+/*
+ * Whether a user's process has executed a privileged program, whose descriptors the user must not get. Any
+ * process can imitate a ghost. A process that CRIU traces is about to become the real ghost program.
+ */
+static bool is_protected(pid_t pid)
+{
+	char path[PATH_ROOM], text[STATUS_ROOM];
+	const char *user;
+	bool is_traced;
+	struct stat fds;
+	unsigned long real;
+	ssize_t length;
+
+	(void)snprintf(path, sizeof(path), "/proc/%d/exe", pid);
+	length = readlink(path, text, sizeof(text) - 1);
+	if (length < 0)
+		return false; /* the process is exiting */
+	text[length] = 0;
+	if (!strcmp(text, GHOST_PROGRAM) || !strcmp(text, GHOST_PROGRAM " (deleted)"))
+		return false;
+	(void)snprintf(path, sizeof(path), "/proc/%d/fd", pid);
+	if (stat(path, &fds) || !read_about(pid, "status", text, sizeof(text)))
+		return false;
+	is_traced = !strstr(text, "\nTracerPid:\t0\n");
+	user = strstr(text, "\nUid:");
+	real = user ? strtoul(user + strlen("\nUid:"), NULL, 10) : 0;
+	return !is_traced && real && real != fds.st_uid;
+}
+
+/* Checks twice, because the process may execute another program in between. */
+static int take_descriptor(const struct end *ghost, int number)
+{
+	int fd;
+
+	if (!is_protected(ghost->ghost)) {
+		fd = pidfd_getfd(ghost->fd, number, 0);
+		if (fd < 0 || !is_protected(ghost->ghost))
+			return fd;
+		close(fd);
+	}
+	errno = EPERM;
+	return -1;
+}
+
 /* Duplicates the ghost's descriptor; returns whether the call now has an end. */
 static bool fetch(struct call *call)
 {
@@ -107,7 +154,7 @@ static bool fetch(struct call *call)
 			answer(call, -EIO, NULL, 0);
 		return false;
 	}
-	fd = ghost->fd < 0 ? -1 : pidfd_getfd(ghost->fd, number, 0);
+	fd = ghost->fd < 0 ? -1 : take_descriptor(ghost, number);
 	/* The ghost is about to start, or ssid is about to learn of its exit. */
 	if (fd < 0 && (ghost->fd < 0 || errno == ESRCH))
 		return false;

@@ -176,7 +176,7 @@ class Kernel:
     yield_cpu = reserve = take_flocks = raise_total = raise_usage = read_stops = returns(None)
     read_total = read_limits = list_inherited = find_for_start = returns(())
     read_usage = returns(((), ()))
-    is_fork = returns(False)
+    is_fork = is_protected = returns(False)
     drop_name = show_parent = returns(None)
     read_cgroup = returns("")
     mounts_of = read_start_ns = returns(0)

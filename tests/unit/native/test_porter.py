@@ -14,6 +14,7 @@ import random
 import select
 import socket
 import struct
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -493,6 +494,17 @@ def test_an_impossible_result_becomes_eio(program: Path) -> None:
         assert porter.expect(Type.ANSWER, number).result == -errno.EIO
 
     sandbox.run_confined(program, run)
+
+
+@confined
+def test_a_privileged_program_in_a_ghosts_place_keeps_its_files(home: Porter, far: Porter) -> None:
+    """A change of the user makes a process non-dumpable, as a set-user-ID program is."""
+    script = f"import os; os.setuid({sandbox.USER}); os.write(1, b'.'); os.read(0, 1)"
+    with subprocess.Popen(["/usr/bin/python3", "-Sc", script], stdin=-1, stdout=-1) as ghost:
+        ghost.stdout.read(1)
+        home.call(ObjectKind.FILE, ObjectOperation.OPEN, end=GHOST | FRAME_GHOST, value=ghost.pid)
+        got = far.call(ObjectKind.FILE, ObjectOperation.WRITE, owner=1, end=GHOST | 1, data=b"x")
+    assert got.result == -errno.EBADF
 
 
 @confined

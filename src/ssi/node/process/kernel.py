@@ -87,6 +87,7 @@ class LocalKernel:
     is_in_use = staticmethod(jobcontrol.is_in_use)
     look = staticmethod(waking.look)
     is_stopped = staticmethod(waking.is_stopped)
+    is_protected = staticmethod(waking.is_protected)
     is_stranger = staticmethod(waking.is_stranger)
     read_caller = staticmethod(caller.read_caller)
     read_limits = staticmethod(caller.read_limits)

@@ -9,7 +9,7 @@ import signal
 from pathlib import Path
 
 from ssi.node.base.libc import syscall
-from ssi.node.base.processes import START, read_stat, state_of
+from ssi.node.base.processes import START, read_stat, read_status, state_of
 from ssi.node.process.lifecycle.ghost import Ghost, Sight
 from ssi.node.process.orders import OWN_SIGNAL
 from ssi.node.process.signals import make_info
@@ -38,6 +38,16 @@ def _is_ghost(pid: int) -> bool:
         return Path(f"/proc/{pid}/exe").readlink().name == Path(PROGRAM).name
     except OSError:
         return False
+
+
+def is_protected(pid: int) -> bool:
+    """Return whether a user's process runs a privileged program, and only imitates a ghost.
+
+    The porter has the same rule (native/porter/file.c). Raises OSError.
+    """
+    if os.readlink(f"/proc/{pid}/exe").removesuffix(" (deleted)") == PROGRAM:
+        return False
+    return int(read_status(pid)["Uid"][0]) not in {0, Path(f"/proc/{pid}/fd").stat().st_uid}
 
 
 def is_stranger(pid: int) -> bool:

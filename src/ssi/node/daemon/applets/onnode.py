@@ -190,6 +190,7 @@ class Onnode:
         else:
             parent = self._kernel.read_shown_parent(pid)
         first, rest = pieces
+        self._check_program(pid)
         start = StartBody(
             ghost.now.id,
             request.read_caller(),
@@ -210,6 +211,7 @@ class Onnode:
             self._kernel.read_cgroup(pid),
             self._kernel.read_start_ns(pid),
         )
+        self._check_program(pid)  # the process may have executed another program meanwhile
         if not may_run and (loss := next(self._find_losses(start), None)):
             raise NotStarted(f"the command cannot run on node{ghost.now.node}: {loss}")
         while ghost.now.starts:
@@ -226,6 +228,10 @@ class Onnode:
         if not may_run:
             raise NotStarted(f"node{ghost.now.node} was lost")
         return None
+
+    def _check_program(self, pid: int) -> None:
+        if self._kernel.is_protected(pid):
+            raise NotStarted("a privileged program may not pass its descriptors to another node")
 
     def _find_losses(self, start: StartBody) -> Iterator[str]:
         """Yield the reasons why a command must not start on another node."""
