@@ -94,7 +94,7 @@ def test_check_agrees(trio, state, tree):
     try:
         whom = f"{tree} {job.pid}"
         run_both(job, f"checkpoint --check {whom}", f"checkpoint {whom} saved")
-        run_both(job, f"migrate --check {whom}", f"migrate -w {tree} 3 {job.pid}")
+        run_both(job, f"migrate --check -w {whom}", f"migrate -w {tree} 3 {job.pid}")
         assert job.run(1, f"ps -o stat= -p {job.pid}")[0] in "RS"
     finally:
         job.try_run(1, f"kill -9 -{job.pid}")

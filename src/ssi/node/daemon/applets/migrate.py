@@ -75,7 +75,9 @@ async def _migrate(call: Invocation) -> int:
 
     async def act(pid: int) -> int:
         if options.instead == "check":
-            found = await space.move_checks.ask(pid, caller, is_tree=options.tree)
+            found = await space.move_checks.ask(
+                pid, caller, is_tree=options.tree, whole=options.whole
+            )
             return await write_obstacles(call.output, pid, found, "move")
         if options.instead:
             await space.pinning.change(pid, caller, pinned=options.instead == "pin")

@@ -30,7 +30,8 @@ ANSWER_S = 5.0
 
 
 class CheckMove(ListObstacles, kind="move-check"):
-    pass
+    whole: bool = False
+    """As in Move."""
 
 
 class MoveChecks:
@@ -42,9 +43,10 @@ class MoveChecks:
         self._inspection = Inspection(table.locator, equipment, Handover(table.family, equipment))
         ics.serve(CheckMove.answered_by(table.foreign.pass_on(self._answer)))
 
-    async def ask(self, pid: int, caller: Caller, *, is_tree: bool) -> Sequence[str]:
+    async def ask(self, pid: int, caller: Caller, *, is_tree: bool, whole: bool) -> Sequence[str]:
         """Return why a process of any node cannot move; raises CannotMove if the inquiry fails."""
-        return (await ask_about(self._table.foreign, CheckMove(pid, caller, is_tree))).obstacles
+        request = CheckMove(pid, caller, is_tree, whole)
+        return (await ask_about(self._table.foreign, request)).obstacles
 
     async def _answer(self, request: CheckMove) -> Reply:
         inside = Insiders(request.pid, is_tree=request.is_tree)
@@ -55,9 +57,12 @@ class MoveChecks:
                     self._criu.check_right(pid, request.caller)
             except CannotMove as error:
                 return Reply(obstacles=[f"its descendant {pid}: {error}"])
-        return Reply(obstacles=await self.list_refusals(inside, collections.Counter()))
+        found = await self.list_refusals(inside, collections.Counter(), whole=request.whole)
+        return Reply(obstacles=found)
 
-    async def list_refusals(self, inside: Insiders, planned: collections.Counter[int]) -> list[str]:
+    async def list_refusals(
+        self, inside: Insiders, planned: collections.Counter[int], *, whole: bool = False
+    ) -> list[str]:
         """Return why local processes can move to no other node; raises ProcessLookupError.
 
         `planned` has the pages that earlier moves would bring to each node, and gets this move's.
@@ -68,7 +73,7 @@ class MoveChecks:
                 return found
             inside = inside.look_again()
             await self._check_objects(inside)
-            return await self._try_targets(inside, planned)
+            return await self._try_targets(inside, planned, whole=whole)
         except CannotMove as error:
             return [str(error)]
 
@@ -84,14 +89,16 @@ class MoveChecks:
         with contextlib.suppress(OSError):
             await by_own_thread(lambda: descriptors.check_staying(inside))
 
-    async def _try_targets(self, inside: Insiders, planned: collections.Counter[int]) -> list[str]:
+    async def _try_targets(
+        self, inside: Insiders, planned: collections.Counter[int], *, whole: bool
+    ) -> list[str]:
         """Return the refusal of each other working node, unless one of them takes the processes."""
         rpc, bodies = self._rpc, self._table.bodies
         members = [Leaver(pid, 0, bodies.find(pid), "") for pid in inside.pids]
         demand = await self._criu.measure(inside.pids)
         mode = TransferMode.BY_CRIU
         if not inside.is_tree:
-            mode = self._criu.choose_mode(inside.first, whole=False)
+            mode = self._criu.choose_mode(inside.first, whole=whole)
         instructions, found = tuple(self._criu.list_instructions()), []
         for node in sorted(set(rpc.state.view.workers) - {rpc.node}, key=planned.__getitem__):
             request = messages.CheckArrival(mode, demand, instructions, len(members), planned[node])
