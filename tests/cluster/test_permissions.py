@@ -342,5 +342,6 @@ def test_the_ghost_of_a_process_hides_its_descriptors(cluster: Cluster) -> None:
 def test_a_privileged_program_cannot_pose_as_a_ghost(cluster: Cluster) -> None:
     copy = f"{DIRECTORY}/onnode"
     cluster.run(1, "install", "-m", "711", "/usr/bin/onnode", copy)  # it is not dumpable
-    assert "privileged program" in attempt(cluster, 1, USER, f"{copy} 2 true").err
+    # setpriv has its capabilities until it executes a program, and so could read the copy.
+    assert "privileged program" in attempt(cluster, 1, USER, f"env {copy} 2 true").err
     assert attempt(cluster, 1, USER, "onnode 2 echo runs").out == "runs\n"
