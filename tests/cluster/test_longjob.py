@@ -10,16 +10,7 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import started
 from support.jobs import AWAIT, Desk
-from support.longjobs import LongJob
-
-# Each line has the secret of its start, and a part that no repetition has again.
-COUNT = """
-secret=$(od -An -N4 -tx4 /dev/urandom) n=0
-until [ -e go ]; do
-    n=$((n + 1)); echo $n $secret $(date +%N); echo $n >>own; sleep 0.5
-done | cat
-exit 7
-"""
+from support.longjobs import COUNT, CountingJob, LongJob
 
 
 @pytest.fixture(scope="module")
@@ -33,17 +24,6 @@ def own(ssi):
 def cluster(own):
     own.reset(1, 2)
     return own
-
-
-class CountingJob(LongJob):
-    def finish_counting(self):
-        assert self.try_run(1, "touch go; longjob --wait job").status == 7
-        lines = self.run(1, "cat job/output").splitlines()
-        numbers, secrets, _ = zip(*map(str.split, lines), strict=True)
-        assert list(map(int, numbers)) == list(range(1, len(lines) + 1))
-        assert len(set(secrets)) == 1
-        assert self.run(1, "cat own").split() == list(numbers)
-        return lines
 
 
 @pytest.mark.short

@@ -3,15 +3,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from ssi.testing import wait_until
 from support.clocks import predict_readings
 from support.clusters import Cluster, Images, Ssi, make_home
 from support.history import build_commit, unpack_commit
+from support.jobs import AWAIT, Desk
+from support.longjobs import COUNT, CountingJob
 from support.person import Person
 from support.programs import install
 
@@ -87,7 +91,7 @@ tail -n 1 /root/read
 """
 
 
-@pytest.fixture(params=COMMITS)
+@pytest.fixture
 def older(person: Person, images: Images, request) -> Iterator[Ssi]:
     """`ssi` of a person who uses the older version, and has built its images."""
     commit = request.param
@@ -101,24 +105,57 @@ def older(person: Person, images: Images, request) -> Iterator[Ssi]:
         ssi("stop", str(cluster["id"]))
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(2 * BUILD_S)
-def test_what_it_has_kept_opens(older: Ssi, person: Person, images: Images, tmp_path: Path) -> None:
-    older("start", "2")
-    before = Cluster(older, 10001, 2)
-    reader = before.run(1, "bash", "-c", SAVE_READER, install(before, "clocks", tmp_path)).strip()
-    counted = before.run(1, "bash", "-c", WRITE).split()[-1]
+@contextlib.contextmanager
+def upgraded(older: Ssi, person: Person, images: Images) -> Iterator[Cluster]:
+    """Stop the older version's cluster, and start it with this version."""
     older("stop")
     ssi = Ssi(Person(older.person.home.with_name("after"), person.top, person.uid), images)
     make_home(ssi.person)
     shutil.move(older.person.state, ssi.person.state)
     ssi("start", "2")
     try:
-        after = Cluster(ssi, 10001, 2)
+        yield Cluster(ssi, 10001, 2)
+    finally:
+        ssi("stop")
+        ssi("clean", "--kept")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(2 * BUILD_S)
+@pytest.mark.parametrize("older", COMMITS, indirect=True)
+def test_what_it_has_kept_opens(older: Ssi, person: Person, images: Images, tmp_path: Path) -> None:
+    older("start", "2")
+    before = Cluster(older, 10001, 2)
+    reader = before.run(1, "bash", "-c", SAVE_READER, install(before, "clocks", tmp_path)).strip()
+    counted = before.run(1, "bash", "-c", WRITE).split()[-1]
+    with upgraded(older, person, images) as after:
         said = after.run(1, "bash", "-c", READ, counted)
         assert said.split("\n") == ["hers", "# mine", "2", "2", ""]
         said = after.run(1, "bash", "-c", RESTART_READER, reader)
         assert said.splitlines() == [predict_readings()] * 2
-    finally:
-        ssi("stop")
-        ssi("clean", "--kept")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(2 * BUILD_S)
+@pytest.mark.parametrize("older", ["0f81beba"], indirect=True)
+def test_its_long_jobs_and_saved_trees_continue(older: Ssi, person: Person, images: Images) -> None:
+    older("start", "2")
+    before = Cluster(older, 10001, 2)
+    before.run(1, "useradd", "-u", "4242", "worker")
+    desk = Desk(before, 1)
+    pid = desk.detach(1, f"exec </dev/null; {{ echo first; {AWAIT}; echo last; }} | tac")
+    wait_until(lambda: "ready" in desk.run(1, "ls"), "the tree runs")
+    desk.run(1, f"checkpoint --tree --kill {pid} saved")
+    running, stopped = jobs = [CountingJob(before, COUNT, "--own own") for _ in range(2)]
+    for job in jobs:
+        job.wait_saved()
+    stopped.run(1, "longjob --stop job")
+
+    with upgraded(older, person, images) as after:
+        desk.cluster = running.cluster = stopped.cluster = after
+        assert desk.run(1, "touch go; restart saved; cat out") == "last\nfirst\n"
+        stopped.run(1, "longjob --resume job")
+        for job in jobs:
+            job.wait_saved()
+            job.finish_counting()
+            assert job.run(1, "grep -c beginning job/log") == "1\n"

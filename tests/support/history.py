@@ -21,6 +21,9 @@ THEIR_LINUX = Release(
 )
 """By themselves, the older versions would take the mirror's newest Linux, and fail."""
 
+WITH_PINNED_LINUX = frozenset({"0f81beba"})
+"""The commits that fetch a fixed version of Linux themselves."""
+
 
 def unpack_commit(commit: str, top: Path, venv: Path) -> bool:
     """Put a commit's files into `top`; return False if the history lacks the commit."""
@@ -38,11 +41,13 @@ def build_commit(commit: str, top: Path) -> Path:
     home = cache_dir() / "older" / commit
     images = home / "ssi/images"
     if not (images / "root/trixie/root.img.inputs.json").exists():
-        deb = fetch_release(SOURCE, THEIR_LINUX, Report())
-        assert deb, f"Linux {THEIR_LINUX.version} is not to be had: set SSI_ARCHIVE"
-        unpack_deb(deb, home / "linux")
-        [tarball] = home.glob("linux/usr/src/linux-source-*")
-        argv = [top / "bin/ssi", "build", "all", "--source", tarball]
+        argv = [top / "bin/ssi", "build", "all"]
+        if commit not in WITH_PINNED_LINUX:
+            deb = fetch_release(SOURCE, THEIR_LINUX, Report())
+            assert deb, f"Linux {THEIR_LINUX.version} is not to be had: set SSI_ARCHIVE"
+            unpack_deb(deb, home / "linux")
+            [tarball] = home.glob("linux/usr/src/linux-source-*")
+            argv += ["--source", tarball]
         subprocess.run(argv, env={**os.environ, "XDG_CACHE_HOME": str(home)}, check=True)
         remove(home / "linux")
         remove(home / "ssi/work")

@@ -9,6 +9,15 @@ import shlex
 from ssi.testing import wait_until
 from support.jobs import Desk
 
+# Each line has the secret of its start, and a part that no repetition has again.
+COUNT = """
+secret=$(od -An -N4 -tx4 /dev/urandom) n=0
+until [ -e go ]; do
+    n=$((n + 1)); echo $n $secret $(date +%N); echo $n >>own; sleep 0.5
+done | cat
+exit 7
+"""
+
 
 class LongJob(Desk):
     def __init__(self, cluster, script, options="", before="true", *, every="2s", feed=""):
@@ -51,3 +60,14 @@ class LongJob(Desk):
         output = self.run(1, "cat job/output")
         assert result.status == 0, output + self.read_log()
         return output
+
+
+class CountingJob(LongJob):
+    def finish_counting(self):
+        assert self.try_run(1, "touch go; longjob --wait job").status == 7
+        lines = self.run(1, "cat job/output").splitlines()
+        numbers, secrets, _ = zip(*map(str.split, lines), strict=True)
+        assert list(map(int, numbers)) == list(range(1, len(lines) + 1))
+        assert len(set(secrets)) == 1
+        assert self.run(1, "cat own").split() == list(numbers)
+        return lines
