@@ -189,17 +189,17 @@ def test_a_whole_session_moves(shells: dict[int, Terminal]) -> None:
     one.type("bash\r")
     one.expect(PROMPT)
     one.type("migrate -s 2 $(ps -o sid= -p $$)\r")
-    one.expect("and waits for its turn at the terminal\r\n")
     one.expect(PROMPT)
     work_at(one, 2)
     one.type("exit\r")
     one.expect(PROMPT)
     work_at(one, 2)
-    # The job that has stayed at home is the shell's as before.
+    # The stopped job has moved too, and is the shell's as before.
+    assert one.run("where_pid $!; ps -o stat= -p $!") == "2\nT\n"
     one.type("fg\r")
     one.expect("cat\r\n")
-    one.type("at home\r")
-    one.expect("at home\r\nat home\r\n")
+    one.type("moved\r")
+    one.expect("moved\r\nmoved\r\n")
     one.type("\x1a")
     one.expect("Stopped")
     one.expect(PROMPT)
