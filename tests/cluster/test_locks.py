@@ -72,11 +72,11 @@ print(count, *sorted(set(got)))
 class Holder:
     """HOLD on node 1."""
 
-    def __init__(self, cluster: Cluster, kinds: str, how: str = "x") -> None:
+    def __init__(self, cluster: Cluster, kinds: str, how: str = "x", program: str = HOLD) -> None:
         self.cluster = cluster
         self.file = cluster.run(1, "mktemp", f"{FILE}.XXXXXX").strip()
         script = ': >"$1.out"; setsid python3 -c "$0" "$@" </dev/null >"$1.out" 2>&1 &'
-        cluster.run(1, "sh", "-c", script, HOLD, self.file, kinds, how)
+        cluster.run(1, "sh", "-c", script, program, self.file, kinds, how)
         wait_until(lambda: cluster.run(1, "cat", f"{self.file}.out").strip().isdigit(), "it has it")
         self.pid = cluster.run(1, "cat", f"{self.file}.out").strip()
 
@@ -169,6 +169,34 @@ def test_who_waits_may_move(trio: Cluster) -> None:
     wait_until(
         lambda: trio.try_run(1, "cat", f"{holder.file}.waits").out == "waits\nhas\n", "it has it"
     )
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_stopped_waiter_is_no_obstacle(trio: Cluster, kind: str) -> None:
+    holder = Holder(trio, kind)
+    script = 'setsid python3 -c "$0" "$@" </dev/null >/dev/null 2>&1 & echo $!'
+    pid = trio.run(3, "sh", "-c", script, WAIT, holder.file, kind).strip()
+
+    def check() -> int:
+        return trio.try_run(1, "migrate", "--check", holder.pid).status
+
+    wait_until(lambda: check() == 1, "it waits")
+    trio.run(3, "kill", "-STOP", pid)
+    wait_until(lambda: check() == 0, "it has left the queue")
+    holder.move(2)
+    trio.run(3, "kill", "-9", pid)
+    holder.end()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_process_moves_in_the_middle_of_its_own_lock_call(trio: Cluster, kind: str) -> None:
+    again = HOLD.replace("time.sleep(1000)", "while True: take(file, kind, 'x', wait=1)")
+    holder = Holder(trio, kind, program=again)
+    for node in (2, 3, 1) * 2:
+        trio.run(3, "migrate", "--check", holder.pid)
+        holder.move(node)
+    assert holder.try_there(3, kind) == []
+    holder.end()
 
 
 def test_a_lock_that_two_have_together(trio: Cluster) -> None:

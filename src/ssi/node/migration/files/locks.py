@@ -21,7 +21,7 @@ from pathlib import Path
 
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid
-from ssi.node.base.processes import is_ending, kill, list_pids
+from ssi.node.base.processes import is_ending, kill, list_pids, state_of
 from ssi.node.base.smallfiles import read_bytes, read_record, read_text
 from ssi.node.base.waiting import STEP_S
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -95,17 +95,18 @@ def _waits(number: int, operation: int) -> bool:
 def find_waiting() -> list[tuple[int, int, int]]:
     """Return which threads of this node wait for locks: thread, inode, and by which system call.
 
-    A process that has been killed is about to leave the queue, and does not count.
+    A process that has been killed is about to leave the queue, and does not count. A stopped or
+    frozen thread is in no queue, although the kernel still shows its last system call.
     """
     found = []
     for directory in Path("/proc").glob("[0-9]*/task/[0-9]*"):
         # The thread has ended, or its descriptor is another file's by now.
         with contextlib.suppress(OSError, ValueError, IndexError):
             number, *words = read_text(directory / "syscall").split()
-            waits = _waits(int(number), int(words[1], 16))
-            if waits and not is_ending(int(directory.name)):
+            waits, thread = _waits(int(number), int(words[1], 16)), int(directory.name)
+            if waits and state_of(thread) not in {"T", "t"} and not is_ending(thread):
                 inode = (directory / "fd" / str(int(words[0], 16))).stat().st_ino
-                found.append((int(directory.name), inode, int(number)))
+                found.append((thread, inode, int(number)))
     return found
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import os
 from collections.abc import Sequence
 
 from ssi.common.errors import SsiError
@@ -79,11 +80,13 @@ class MoveChecks:
 
     async def _check_objects(self, inside: Insiders) -> None:
         """Raise CannotMove for the refusals that come after the inspection."""
-        equipment, locks = self._equipment, []
+        equipment, locks, threads = self._equipment, [], set[int]()
         for pid in inside.pids:
             with contextlib.suppress(OSError):  # the process has ended, or closed a file
                 locks += self._criu.list_locks(pid)
-        await equipment.locks.check(locks)
+                threads.update(map(int, os.listdir(f"/proc/{pid}/task")))
+        # The move would freeze these threads, and so take them out of the queues.
+        await equipment.locks.check(locks, threads)
         with contextlib.suppress(OSError):
             check_accepted(await equipment.connections.count_unaccepted(inside.pids))
         with contextlib.suppress(OSError):
