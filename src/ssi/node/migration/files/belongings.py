@@ -182,6 +182,8 @@ def find_obstacles(pid: int) -> Iterator[str]:
         yield str(error)
         return
     is_on_root = Path(f"/proc/{pid}/cwd").stat().st_dev == SYSROOT.stat().st_dev
+    # The directory /dev/shm has a device number of its own.
+    is_on_root |= f"{directory.path}/" == SHARED_MEMORY
     if not is_on_root and not kernelfiles.parse(directory.path):
         yield f"its working directory is not on the root file system: {directory.path}"
 
