@@ -163,16 +163,42 @@ def test_criu_is_loaded_without_what_it_does_not_use(trio: Cluster) -> None:
     assert not [name for name in ("gnutls", "nettle", "nftables", "libnet.") if name in loaded]
 
 
-def test_who_may_get_no_privileges_does_not_come_home(trio: Cluster) -> None:
-    script = render_sleep(through="setpriv --no-new-privs")
-    pid = trio.run(1, "sh", "-c", script).strip()
-    trio.run(3, "migrate", "2", pid)
-    refused = trio.try_run(3, "migrate", "1", pid)
-    assert refused.status == 1
-    assert "privileges" in refused.err
-    trio.run(1, "migrate", "3", pid)
-    assert trio.run(2, "where_pid", pid) == "3\n"
+CONFINED = "setpriv --no-new-privs --reuid=65534 --regid=65534 --clear-groups"
+
+
+@pytest.mark.parametrize("options", [(), ("--tree",)])
+def test_a_process_with_no_new_privs_comes_home(trio: Cluster, options: tuple[str]) -> None:
+    pid = trio.run(1, "sh", "-c", render_sleep(through=CONFINED)).strip()
+    rights = "grep", "-E", "^(Uid|Gid|Groups|Cap...|NoNewPrivs):", f"/proc/{pid}/status"
+    wait_until(lambda: trio.run(1, "cat", f"/proc/{pid}/comm") == "sleep\n", "it sleeps")
+    before = trio.run(1, *rights)
+    assert "NoNewPrivs:\t1" in before
+    for node in "2131":
+        trio.run(3, "migrate", *options, node, pid)
+        assert trio.run(2, "where_pid", pid) == f"{node}\n"
+    assert trio.run(1, *rights) == before
     trio.run(2, "kill", pid)
+
+
+ALLOW_ALL = """
+import ctypes, os, struct, sys
+rule = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0x7FFF0000))
+assert not ctypes.CDLL(None).prctl(22, 2, struct.pack("HP", 1, ctypes.addressof(rule)), 0, 0)
+os.execv(sys.argv[1], sys.argv[1:])
+"""
+
+
+def test_no_new_privs_yields_only_to_a_marked_program_and_without_a_filter(trio: Cluster) -> None:
+    def find_user(mode: str, *through: str) -> str:
+        trio.run(1, "install", "-m", mode, "/usr/bin/id", "/srv/id")
+        return trio.run(1, *CONFINED.split(), "env", *through, "/srv/id", "-u")
+
+    try:
+        assert find_user("4755") == "65534\n"
+        assert find_user("5755") == "0\n"
+        assert find_user("5755", "python3", "-c", ALLOW_ALL) == "65534\n"
+    finally:
+        trio.run(1, "rm", "/srv/id")
 
 
 LOST_FIRST = """\

@@ -172,12 +172,12 @@ def returns_later(value):
 class Kernel:
     """One ssid's LocalKernel."""
 
-    has_substitutes = has_mounts = has_origins = True
+    has_substitutes = has_mounts = has_origins = has_trusted = True
     yield_cpu = reserve = take_flocks = raise_total = raise_usage = read_stops = returns(None)
     read_total = read_limits = list_inherited = find_for_start = returns(())
     read_usage = returns(((), ()))
     is_fork = is_protected = returns(False)
-    drop_name = show_parent = returns(None)
+    drop_name = show_parent = show_reaper = returns(None)
     read_cgroup = returns("")
     mounts_of = read_start_ns = returns(0)
     any_pid = returns(contextlib.nullcontext())

@@ -46,9 +46,10 @@ PYTHON_PACKAGE = "usr/lib/python3/dist-packages/ssi"
 
 HOMECOMING = "usr/lib/ssi/homecoming"
 
-MODES = {HOMECOMING: 0o4755, ONNODE: 0o711}
-"""homecoming runs as root for every caller. A process that executes an unreadable file is not
-dumpable: a ghost holds the descriptors of a process that its user may not be allowed to trace."""
+MODES = {HOMECOMING: 0o5755, ONNODE: 0o711}
+"""homecoming runs as root for every caller, and with the sticky bit even under no_new_privs
+(exec-trusted.patch). A process that executes an unreadable file is not dumpable: a ghost holds the
+descriptors of a process that its user may not be allowed to trace."""
 
 CRIU = "usr/lib/ssi/criu"
 """CRIU loads all files in this directory as plugins."""

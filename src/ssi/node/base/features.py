@@ -64,9 +64,8 @@ def _is_taken(fd: int, key: str, value: str) -> bool:
 def _list_functions() -> frozenset[str]:
     """Return the patches' functions; the read takes too long for ssid's loop."""
     text = Path("/proc/kallsyms").read_text()
-    return frozenset(
-        re.findall(r" ((?:change_watch_|cuse_|file_hold_|gfs2_|prctl_|pty_set_|unix_re)\w+)", text)
-    )
+    prefixes = "change_watch_|cuse_|exec_is_|file_hold_|gfs2_|prctl_|pty_set_|unix_re"
+    return frozenset(re.findall(rf" ((?:{prefixes})\w+)", text))
 
 
 def _function(name: str) -> Callable[[], bool]:
@@ -120,6 +119,9 @@ ORIGINS = Feature(
     _function("prctl_shown"),
     "a move changes the start time, and the parent of an orphan",
 )
+TRUSTED = Feature(
+    "trusted", _function("exec_is_trusted"), "a process with no_new_privs cannot move home"
+)
 SECUREBITS = Feature(
     "securebits",
     lambda: "Securebits" in read_status(os.getpid()),
@@ -148,6 +150,7 @@ ALL = (
     LOCALHOST,
     NAMES,
     ORIGINS,
+    TRUSTED,
     SECUREBITS,
     Feature("terminals", _option("devpts", "first", "0"), "all nodes have a /dev/pts/0"),
     Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),

@@ -20,6 +20,7 @@ TICK_NS = SECOND // HZ
 
 _SYS_PRCTL = 157  # x86-64
 _PR_GET_SHOWN, _PR_SHOW_START, _PR_SHOW_PARENT = 0x55100005, 0x55100006, 0x55100007
+_PR_SHOW_REAPER = 0x55100008
 
 
 class Shown(NamedTuple):
@@ -58,6 +59,11 @@ def show_start(thread: int, start_ns: int) -> None:
 def show_parent(pid: int, parent: int) -> None:
     """Show `parent` until the real parent exits; 0 shows the real parent."""
     _show(_PR_SHOW_PARENT, pid, parent)
+
+
+def show_reaper(pid: int, reaper: int) -> None:
+    """Show `reaper` to the children of a process as their parent, once the process has exited."""
+    _show(_PR_SHOW_REAPER, pid, reaper)
 
 
 def _show(option: int, thread: int, value: int) -> None:

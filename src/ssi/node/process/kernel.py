@@ -62,6 +62,7 @@ class LocalKernel:
     has_substitutes = features.SUBSTITUTES
     has_mounts = features.MOUNTS
     has_origins = features.ORIGINS
+    has_trusted = features.TRUSTED
 
     # -- looks at processes ------------------------------------------------------------------------
 
@@ -116,6 +117,7 @@ class LocalKernel:
     restore_stops = staticmethod(stops.restore_stops)
     drop_name = staticmethod(marks.drop_name)
     show_parent = staticmethod(shown.show_parent)
+    show_reaper = staticmethod(shown.show_reaper)
     raise_usage = staticmethod(usage.raise_usage)
     raise_total = staticmethod(usage.raise_total)
     any_pid = staticmethod(pids.any_pid)

@@ -62,9 +62,6 @@ class Inspection:
             return
         if first.body.now.known_as != first.pid:
             raise CannotMove("the process has another PID than its ghost, and so cannot come home")
-        if self._kernel.read_status(first.pid).get("NoNewPrivs") == ["1"]:
-            # The ghost becomes the process through a set-user-ID root program.
-            raise CannotMove("the process may get no new privileges, and so cannot come home")
 
     async def list_lasting(self, pid: int, *, is_tree: bool) -> list[str]:
         """Return the obstacles of a running process, unless they pass."""

@@ -77,14 +77,7 @@ class InPlaceRestores:
     async def restore(self, arrival: Arrival, ghost: Cell[Ghost]) -> None:
         """Turn a ghost into the held process, or back on failure; raises CannotMove."""
         spec = arrival.spec
-        if ghost.now.kind == GhostKind.GHOST and ghost.now.id != spec.ghost:
-            raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
-        try:
-            lost = self._criu.find_lost(ghost.now.pid)
-        except ProcessLookupError as error:
-            raise criu.CannotMove("its ghost has been killed") from error
-        if lost:
-            raise criu.CannotMove(f"the process has dropped {lost}, and so cannot come home")
+        self._check_ghost(arrival, ghost.now)
         self._criu.take_place(
             arrival.directory,
             self._kernel.group_of(ghost.now.pid),
@@ -120,6 +113,21 @@ class InPlaceRestores:
         finally:
             stood.called.set()
             stander.close()
+
+    def _check_ghost(self, arrival: Arrival, ghost: Ghost) -> None:
+        """Raise CannotMove unless the ghost can become the arriving process."""
+        if ghost.kind == GhostKind.GHOST and ghost.id != arrival.spec.ghost:
+            raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
+        try:
+            lost = self._criu.find_lost(ghost.pid)
+            is_confined = self._kernel.read_status(ghost.pid).get("NoNewPrivs") == ["1"]
+        except ProcessLookupError as error:
+            raise criu.CannotMove("its ghost has been killed") from error
+        if lost:
+            raise criu.CannotMove(f"the process has dropped {lost}, and so cannot come home")
+        if is_confined and not self._kernel.has_trusted:
+            # The ghost becomes the process through a set-user-ID root program.
+            raise criu.CannotMove("the process may get no new privileges, and so cannot come home")
 
     async def _wait_back(self, ghost: Cell[Ghost], *, stopped: bool) -> None:
         """Wait until the process is a ghost again; stop the ghost if `stopped`."""
