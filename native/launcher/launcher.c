@@ -47,7 +47,9 @@
 #include "../lib/ghostly.h"
 
 enum {
-	MAX_FDS = 64,
+	MAX_FDS = 1024,
+	MAX_PACKET_FDS = 64,
+	MAX_OPEN = 4096,
 	BACKLOG = 8,
 	MAX_STARTING = 256,
 	MAX_STRINGS = 7 << 20, /* Linux takes 6 MiB at most, whatever the stack's limit is */
@@ -206,6 +208,8 @@ static int move_fds(const struct request *request, const struct spec *spec, int 
 	for (uint32_t i = 0; i < count; i++)
 		if (spec->numbers[i] >= end)
 			end = spec->numbers[i] + 1;
+	if (count > MAX_PACKET_FDS && setrlimit(RLIMIT_NOFILE, &(struct rlimit){ MAX_OPEN, MAX_OPEN }))
+		return -1;
 	/* First move all descriptors above the wanted numbers, so that dup2 overwrites none. */
 	*failures = fcntl(*failures, F_DUPFD_CLOEXEC, (int)end);
 	for (uint32_t i = 0; i < count; i++)
@@ -632,7 +636,7 @@ static bool receive(struct request *request)
 {
 	union {
 		struct cmsghdr align;
-		char bytes[CMSG_SPACE(MAX_FDS * sizeof(int))];
+		char bytes[CMSG_SPACE(MAX_PACKET_FDS * sizeof(int))];
 	} control;
 	struct iovec part = { .iov_base = &request->packet, .iov_len = sizeof(request->packet) };
 	struct msghdr message = {
@@ -661,12 +665,30 @@ static bool receive(struct request *request)
 	return request->packet.head.kind != LAUNCHER_START || size >= (ssize_t)sizeof(struct launcher_start);
 }
 
+/* The descriptors of LAUNCHER_MORE. */
+static int more_fds[MAX_FDS - MAX_PACKET_FDS];
+static size_t more_count;
+
+static bool keep_more(const struct request *request)
+{
+	if (more_count + request->count > sizeof(more_fds) / sizeof(more_fds[0]))
+		return false;
+	memcpy(more_fds + more_count, request->fds, request->count * sizeof(int));
+	more_count += request->count;
+	return true;
+}
+
 /* Takes one request; false when ssid is gone, or the request is malformed. */
 static bool serve(void)
 {
 	struct request request = { .count = 0 };
 	bool understood = receive(&request);
 
+	if (understood && request.packet.head.kind == LAUNCHER_MORE && keep_more(&request))
+		return true;
+	memcpy(request.fds + request.count, more_fds, more_count * sizeof(int));
+	request.count += more_count;
+	more_count = 0;
 	if (understood) {
 		switch (request.packet.head.kind) {
 		case LAUNCHER_START:
@@ -786,7 +808,7 @@ static int fail(const char *what)
  * launcher, and so the node's shutdown does. */
 static int settle(void)
 {
-	const struct rlimit descriptors = { .rlim_cur = 1024, .rlim_max = 4096 };
+	const struct rlimit descriptors = { .rlim_cur = 1024, .rlim_max = MAX_OPEN };
 	sigset_t set;
 
 	sigfillset(&set);

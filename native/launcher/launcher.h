@@ -17,6 +17,7 @@ enum launcher_request {
 	LAUNCHER_KEEP = 3,  /* with a descriptor: hand it to each daemon to come, under this key; without: close it */
 	LAUNCHER_END = 4,   /* a stand-in ends */
 	LAUNCHER_ADOPT = 5, /* a reinstated stand-in has this child; PID 0 ends the list */
+	LAUNCHER_MORE = 6,  /* with descriptors that follow those of the next request */
 };
 
 enum launcher_reply {

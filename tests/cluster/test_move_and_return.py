@@ -27,7 +27,27 @@ os.system({AWAIT!r})
 os.write(writer, b"pipe"), near.send(b"socket")
 print(near.recv(9).decode(), os.lseek(log, 0, os.SEEK_CUR))
 """
+# The child alone has more descriptors of the orphan's pipes than one packet to the launcher takes.
+MANY = f"""
+import os
+pipes = [os.pipe() for _ in range(400)]
+done, doing = os.pipe()
+if not os.fork():
+    if not os.fork():
+        for reader, writer in pipes:
+            os.close(writer)
+        os.write(doing, b"%d" % sum(len(os.read(reader, 1)) for reader, _ in pipes))
+    os._exit(0)
+os.wait(), os.close(doing)
+for reader, _ in pipes:
+    os.close(reader)
+os.system({AWAIT!r})
+for _, writer in pipes:
+    os.write(writer, b"x")
+print(os.read(done, 9).decode())
+"""
 KINDS = {
+    "many": (shlex.join(["python3", "-c", MANY]), "400\n"),
     "fifo": (FIFO, "before\nafter\n"),
     "outsider": (shlex.join(["python3", "-c", WITH_OUTSIDER]), "SOCKET 4\n"),
 }
@@ -44,7 +64,9 @@ def fail_move(job, node):
     assert job.try_run(1, f"migrate --tree {node} {job.pid}").status == 1
 
 
-@pytest.mark.parametrize("kind", [pytest.param("fifo", marks=pytest.mark.short), "outsider"])
+@pytest.mark.parametrize(
+    "kind", [pytest.param("fifo", marks=pytest.mark.short), "outsider", "many"]
+)
 def test_a_tree_comes_home(trio, kind):
     job = Job(trio, 2, *KINDS[kind])
     move(job, 3, 2, 3, 1, 2)

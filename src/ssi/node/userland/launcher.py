@@ -54,6 +54,8 @@ _START = struct.Struct("=I64siQQqiIIIIIiIiIIIIII4x")
 _CAPABILITIES = struct.Struct("=6Q")
 _REPLY = struct.Struct("=I64sii")
 
+_PACKET_FDS = 60
+
 
 class _Request(enum.IntEnum):
     START = 1
@@ -61,6 +63,7 @@ class _Request(enum.IntEnum):
     KEEP = 3
     END = 4
     ADOPT = 5
+    MORE = 6
 
 
 class _Reply(enum.IntEnum):
@@ -430,6 +433,9 @@ class Launcher:
             self._send(_HEAD.pack(_Request.END, b""))
 
     def _send_start(self, packet: bytes, details: bytes, fds: Sequence[int]) -> None:
+        for first in range(_PACKET_FDS, len(fds), _PACKET_FDS):
+            self._send(_HEAD.pack(_Request.MORE, b""), fds[first : first + _PACKET_FDS])
+        fds = fds[:_PACKET_FDS]
         if len(packet) + len(details) <= MAX_PACKET:
             self._send(packet + details, fds)
             return

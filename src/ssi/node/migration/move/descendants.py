@@ -18,7 +18,6 @@ from ssi.node.base.waiting import by_own_thread, wait_until
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.arrival import Arrival, Newcomer, Stood
 from ssi.node.migration.move.imaging import Criu
-from ssi.node.process.descriptors import MOST
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import BodyPhase, on_forked
 from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
@@ -50,7 +49,7 @@ class Descendants:
             (ghost, one) for one in arrival.descendants if (ghost := ghosts.find(one.spec.pid))
         ]
         for ghost, member in found:
-            self._check_replaceable(ghost.now, member, arrival)
+            self._check_replaceable(ghost.now, member)
         for ghost, member in found:
             try:
                 await self._take_descriptors(ghost, member, arrival)
@@ -80,13 +79,10 @@ class Descendants:
         text = f"its descendant {pid}: {reason} on node{self._locator.node}"
         return CannotMove(text, number=errno.EAGAIN)
 
-    def _check_replaceable(self, ghost: Ghost, member: Newcomer, arrival: Arrival) -> None:
+    def _check_replaceable(self, ghost: Ghost, member: Newcomer) -> None:
         pid = ghost.pid
         if ghost.kind is GhostKind.GHOST and ghost.id != member.spec.ghost:
             raise self._refuse(pid, "its PID is taken")
-        # The launcher could not give more descriptors to a held ghost.
-        if len(self._list_used(ghost, member, arrival)) > MOST:
-            raise self._refuse(pid, f"more than {MOST} descriptors that only it had are in use")
         if any(isinstance(request, SignalBody) for request in ghost.outbox):
             raise self._refuse(pid, "a signal is on its way")
 
