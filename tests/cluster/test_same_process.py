@@ -70,12 +70,13 @@ WAYS = {
     "alone": ("{} | cat", "migrate {node} {pid}"),
     "tree": ("{} | cat", "migrate --tree {node} {leader}"),
     "daemon": ("{} >/dev/null &", "migrate {node} {pid}"),
+    "orphan": ("({} >/dev/null &); sleep 300", "migrate {node} {pid}"),
     "leader": ("setsid {} >/dev/null &", "migrate --tree {node} {pid}"),
 }
 
 
 @pytest.mark.short
-@pytest.mark.parametrize("way", ["alone", "tree", *slowly("daemon", "leader")])
+@pytest.mark.parametrize("way", ["alone", "tree", *slowly("daemon", "orphan", "leader")])
 def test_only_the_justified_values_change(trio, way):
     script, move = WAYS[way]
     subject = Subject(trio, script)
@@ -86,6 +87,45 @@ def test_only_the_justified_values_change(trio, way):
         assert not subject.list_changes()
         assert [subject.look_from(reader) for reader in (1, 2, 3)] == [before] * 3
     subject.run(1, f"kill {subject.pid}")
+
+
+LEADS = """\
+import os, subprocess
+def show(*words):
+    return subprocess.check_output(words, text=True)
+os.setsid()
+orphan = show("sh", "-c", "sleep 300 >/dev/null 2>&1 & echo $!").strip()
+for pid in orphan, os.getpid():
+    show("migrate", "2", str(pid))
+print(show("ps", "-o", "ppid=,pgid=,sid=", orphan).split() == ["1", *[str(os.getpid())] * 2])
+try:
+    os.waitpid(-1, os.WNOHANG)
+except ChildProcessError:
+    print("no child")
+os.kill(int(orphan), 9)
+"""
+
+
+def test_a_leader_that_follows_an_orphan_of_its_session_does_not_adopt_it(trio):
+    assert trio.run(1, "sh", "-c", 'python3 -c "$0"; exit', LEADS) == "True\nno child\n"
+
+
+ORPHANED = """\
+import os, time
+parent = os.getpid()
+if os.fork():
+    os._exit(0)
+while os.getppid() == parent:
+    time.sleep(0.05)
+show = "import os; print(os.getppid(), os.getpgrp(), os.getsid(0))"
+print(os.getppid(), os.getpgrp(), os.getsid(0), flush=True)
+os.execvp("onnode", ["onnode", "2", "python3", "-c", show])
+"""
+
+
+def test_an_orphan_keeps_its_session_through_onnode(trio):
+    here, there = trio.run(1, "sh", "-c", 'python3 -c "$0" | cat', ORPHANED).splitlines()
+    assert here == there
 
 
 def test_a_restarted_tree_has_its_owners_and_its_start_times(trio):

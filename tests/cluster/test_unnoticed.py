@@ -189,6 +189,44 @@ print(open("/proc/thread-self/children").read().split())
     assert trio.python(1, script) == "[]\n"
 
 
+ADOPTS = """\
+import ctypes, os, subprocess, sys, time
+
+def fork_below(is_reaper):
+    # Only the child returns. The parent exits when it has read a byte.
+    ctypes.CDLL(None).prctl(36, is_reaper, 0, 0, 0)
+    if os.fork():
+        os.read(ends[is_reaper][0], 1)
+        os._exit(0)
+
+ends, (done, doing) = [os.pipe(), os.pipe()], os.pipe()
+ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)
+names = {os.getpid(): "outer"}
+if os.fork():
+    os.close(doing)
+    sys.exit(os.read(done, 1) != b"")
+names[os.getpid()] = "inner"
+fork_below(1)
+names[os.getpid()] = "parent"
+fork_below(0)
+for (_, end), node in zip(ends, sys.argv[1:]):
+    if node != "stay":
+        subprocess.run(["migrate", node, str(os.getpid())], check=True)
+    parent = os.getppid()
+    os.write(end, b"x")
+    while (found := os.getppid()) == parent:
+        pass
+    print(names.get(parent, parent), names.get(found, found), flush=True)
+"""
+
+
+@pytest.mark.parametrize("nodes", ["2 stay", "2 3"])
+def test_an_orphan_sees_the_subreaper_as_its_parent(trio, nodes):
+    right = trio.run(1, "python3", "-c", ADOPTS, "stay", "stay")
+    assert right == "parent inner\ninner outer\n"
+    assert trio.run(1, "python3", "-c", ADOPTS, *nodes.split()) == right
+
+
 @pytest.mark.parametrize("settings", ["min 0 time 2", "min 0 time 0"])
 def test_a_terminals_read_times_out(trio, settings):
     script = f"stty -icanon {settings}; timeout --foreground 20 onnode 2 cat; echo $?"

@@ -84,9 +84,9 @@ class Births:
                     # No user has asked for this node, so the program must not lose its parent.
                     raise OSError(errno.EEXIST, "taken", f"the PID of parent {parent}")
                 if above.now.is_for_visitors:
-                    program = dataclasses.replace(
-                        program, session=True, group=LEADS, shown_parent=parent
-                    )
+                    program = dataclasses.replace(program, session=True, group=LEADS)
+                if above.now.stands_for != parent:
+                    program = dataclasses.replace(program, shown_parent=parent)
                 await self._open_all(body, descriptors, fds)
                 cgroup = self._bodies.make_cgroup(request.unit)
                 program = dataclasses.replace(program, cgroup=cgroup)

@@ -175,11 +175,13 @@ class Bodies(Driver[Body]):
         self._takes_locks = False
         await asyncio.to_thread(self._kernel.take_flocks)
 
-    async def _orphan(self, body: Cell[Body]) -> None:
+    async def _orphan(self, body: Cell[Body], reaper: int = 1) -> None:
         """End the stand-in of a parent that has ended, so that the kernel orphans the body."""
+        # The visitors' stand-in does not end, and an orphan has no stand-in.
+        self._kernel.show_parent(body.now.pid, reaper)
         if body.now.parent:
-            # The visitors' stand-in does not end.
-            self._kernel.show_parent(body.now.pid, 1)
+            if self._stand_ins.is_helper(body.now.parent):
+                self._kernel.show_reaper(body.now.parent, reaper)
             await self._stand_ins.end(body.now.parent)
 
     def watch_below(self, parent: int) -> None:
@@ -263,8 +265,9 @@ class Bodies(Driver[Body]):
         self, body: Cell[Body], parents: Sequence[int], session: int, group: int, *, leads: bool
     ) -> Cell[StandIn]:
         """Return the stand-in below which the body is to be born; raises SsiError."""
+        is_orphan = bool(self._kernel.has_origins) and not leads and not origin_of(parents[0])
         place = Birthplace(
-            parents[0] if leads else session, group, body.now.devices, parents, leads
+            parents[0] if leads else session, group, body.now.devices, parents, leads, is_orphan
         )
         above = await self._stand_ins.use(body, place)
         self.apply(body, life.on_place, above.now.pid)
@@ -365,7 +368,7 @@ class Bodies(Driver[Body]):
 
     async def _answer_orphan(self, request: messages.OrphanBody, call: Call) -> None:
         if body := await self._find_settled(request.id, call):
-            await self._orphan(body)
+            await self._orphan(body, request.reaper)
 
     async def _answer_kill(self, request: messages.KillBody, call: Call) -> None:
         self.killed.append(request.id)

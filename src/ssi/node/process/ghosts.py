@@ -205,7 +205,7 @@ class Ghosts(Driver[Ghost]):
             case GhostReport.ORPHAN if ghost.now.kind is life.GhostKind.PLACEHOLDER:
                 self.on_orphan(ghost)
             case GhostReport.ORPHAN:
-                self.apply(ghost, life.on_orphan)
+                self.apply(ghost, life.on_orphan, self._kernel.read_shown_parent(ghost.now.pid))
             case GhostReport.CHILD if (
                 ghost.now.adopted and 0 < number <= MAX_PID and result in STATUSES
             ):

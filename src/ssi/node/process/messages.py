@@ -72,6 +72,8 @@ class OrphanBody(Request[None], kind="body-orphan"):
     """The ghost's parent has ended."""
 
     id: str
+    reaper: Pid = 1
+    """The ghost's new parent: init, or a subreaper."""
 
 
 class KillBody(Request[None], kind="body-kill"):

@@ -57,6 +57,8 @@ class Birthplace(NamedTuple):
     """The ancestors that matter, nearest first."""
     leads: bool = False
     """Whether the process leads a session, so that its parent may be in any."""
+    is_orphan: bool = False
+    """Whether the process has no parent in any node's range, but is to keep its session."""
 
 
 class StandIns(Driver[StandIn]):
@@ -123,9 +125,12 @@ class StandIns(Driver[StandIn]):
         """
         if not await wait_at_most(SHOWN_S, self.devices_shown.wait()):
             raise SsiError(f"node{self._rpc.node} has no /devfs yet")
-        if origin_of(parent := place.parents[0]):
+        if origin_of(parent := place.session if place.is_orphan else place.parents[0]):
             try:
                 one = await self._have(user, parent, place)
+                if place.is_orphan:
+                    # The leader may replace its stand-in, and must not find the orphan below it.
+                    one = await self._have_as(f"{parent}.{parent}", user, place)
                 await self._have_group(user, place)
                 return one
             except SsiError as error:

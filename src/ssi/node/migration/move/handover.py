@@ -28,7 +28,6 @@ from ssi.node.migration.move.spec import Spec
 from ssi.node.objects.connections.moving import NONE
 from ssi.node.objects.notices import NoticesMissed
 from ssi.node.process.family import Child, Family
-from ssi.node.process.inquiries import Locate, Reply
 from ssi.node.process.lifecycle.body import BodyPhase, on_home, on_leave
 from ssi.node.process.lifecycle.ghost import Contact, Ghost, GhostKind, on_forget
 from ssi.node.process.lifecycle.users import Users
@@ -131,8 +130,6 @@ class Handover:
         member.plan = self._plan(departure, member, found)
         group, session, tty = (int(field) for field in self._kernel.read_stat(pid)[2:5])
         parent = self._parent_of(member)
-        if not origin_of(parent):
-            parent = await self._find_dead_leader(pid, session, group) or parent
         return Spec(
             pid,
             body.now.home if body else self._locator.node,
@@ -183,28 +180,16 @@ class Handover:
         """Return the parent of the process; 0 if neither the parent nor its stand-in is here."""
         parent = self._kernel.parent_of(member.pid)
         above = self._locator.stand_ins.find(parent)
+        shown = self._kernel.read_shown_parent(member.pid)
         if above and above.now.is_substitute:
-            return above.now.stands_for
-        if (shown := self._kernel.read_shown_parent(member.pid)) != parent and origin_of(shown):
+            if not self._kernel.has_origins:
+                return above.now.stands_for
+            return shown if origin_of(shown) else 0
+        if shown != parent and origin_of(shown):
             return shown
         is_visitor = above is None or above.now.is_for_visitors
         is_nobodys = member.body and is_visitor and member.plan.kind != GhostKind.PLACEHOLDER
         return 0 if is_nobodys else parent
-
-    async def _find_dead_leader(self, orphan: int, session: int, group: int) -> int:
-        """Return the dead leader of an orphan's session or group, as a daemon has; 0 if none.
-
-        Below that leader's stand-in, the orphan keeps its session and group. A living leader might
-        replace its stand-in, and would then have the orphan as a child.
-        """
-        if not self._kernel.has_origins or session == orphan or not origin_of(session):
-            return 0
-        for leader in dict.fromkeys((session, group)):
-            if leader != orphan and origin_of(leader):
-                found = await self._rpc.ask_or(origin_of(leader), Locate(leader), Reply())
-                if found.error == errno.ESRCH:
-                    return leader
-        return 0
 
     def _list_ancestors(self, pid: int, session: int) -> list[int]:
         """Return the ancestors of a process, from its parent up to the session's leader."""

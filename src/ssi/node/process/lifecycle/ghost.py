@@ -425,9 +425,10 @@ def on_signal(ghost: Ghost, number: int, got: Got) -> Ghost:
     return _post(ghost, messages.SignalBody(ghost.id, got, number))
 
 
-def on_orphan(ghost: Ghost) -> Ghost:
-    """The ghost's parent has ended."""
-    return _post(ghost, messages.OrphanBody(ghost.id)) if ghost.kind is GhostKind.GHOST else ghost
+def on_orphan(ghost: Ghost, parent: int = 1) -> Ghost:
+    """The ghost's parent has ended, and `parent` has adopted the ghost."""
+    request = messages.OrphanBody(ghost.id, parent if origin_of(parent) else 1)
+    return _post(ghost, request) if ghost.kind is GhostKind.GHOST else ghost
 
 
 def on_fork(ghost: Ghost, pid: int, start_time: int) -> Ghost:
