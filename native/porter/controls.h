@@ -8,6 +8,11 @@
 
 #include <stdint.h>
 
+/* Copies the first unread bytes of a pipe, a socket or a file, and returns their number. The bytes stay
+ * unread, as with tee(2), which cannot read another node's pipe. */
+#define CONTROL_PEEK_SIZE 4096
+#define CONTROL_PEEK 0x90005350
+
 enum control_flags {
 	CONTROL_VALUE = 1,   /* the argument is a number itself */
 	CONTROL_SETS = 2,    /* changes a terminal: a background caller is stopped */

@@ -136,6 +136,35 @@ static void attempt_write(struct call *call, int fd)
 	answer(call, call->written || written >= 0 ? (int64_t)call->written : failure(), NULL, 0);
 }
 
+static int peek_pipe(int fd)
+{
+	int copy[2];
+	ssize_t size;
+
+	if (pipe2(copy, O_CLOEXEC | O_NONBLOCK))
+		return -1;
+	size = tee(fd, copy[1], CONTROL_PEEK_SIZE, SPLICE_F_NONBLOCK);
+	if (size > 0)
+		size = read(copy[0], room, (size_t)size);
+	close(copy[0]);
+	close(copy[1]);
+	return (int)size;
+}
+
+/* Performs CONTROL_PEEK into `room`. A holder's pipe is a third node's, and gets the ioctl. */
+static int peek(int fd)
+{
+	struct stat file;
+
+	if (fstat(fd, &file))
+		return -1;
+	if (S_ISSOCK(file.st_mode))
+		return (int)recv(fd, room, CONTROL_PEEK_SIZE, MSG_PEEK | MSG_DONTWAIT);
+	if (S_ISREG(file.st_mode))
+		return (int)pread(fd, room, CONTROL_PEEK_SIZE, lseek(fd, 0, SEEK_CUR));
+	return is_holder ? ioctl(fd, CONTROL_PEEK, room) : peek_pipe(fd);
+}
+
 static void do_ioctl(struct call *call, int fd)
 {
 	const size_t length = call->length < sizeof(room) ? call->length : sizeof(room);
@@ -152,7 +181,7 @@ static void do_ioctl(struct call *call, int fd)
 	}
 	memset(room, 0, call->head.size < sizeof(room) ? call->head.size : sizeof(room));
 	memcpy(room, call->data, length);
-	result = ioctl(fd, call->head.value, room);
+	result = call->head.value == CONTROL_PEEK ? peek(fd) : ioctl(fd, call->head.value, room);
 	if (result < 0 || call->head.size > sizeof(room))
 		answer(call, result < 0 ? -errno : -EINVAL, NULL, 0);
 	else

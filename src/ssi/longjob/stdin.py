@@ -39,6 +39,7 @@ MOST_AHEAD = 256 << 20
 POLL_S = 0.2
 
 _SPLICE_F_NONBLOCK = 2
+_CONTROL_PEEK, _CONTROL_PEEK_SIZE = 0x90005350, 4096  # native/porter/controls.h
 
 
 def _poll(fd: int, events: int, timeout_s: float) -> int:
@@ -57,7 +58,19 @@ def _peek() -> bytes | None:
         with contextlib.suppress(OSError):
             fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PIECE)
         count = ctypes.CDLL(None).tee(0, writer, PIECE, _SPLICE_F_NONBLOCK)
-        return None if count < 0 else copy.read(count) if count else b""
+        if count < 0:
+            return _peek_remote()
+        return copy.read(count) if count else b""
+
+
+def _peek_remote() -> bytes | None:
+    """As `_peek`, for a pipe of another node."""
+    data = bytearray(_CONTROL_PEEK_SIZE)
+    try:
+        count = fcntl.ioctl(0, _CONTROL_PEEK, data)
+    except OSError:
+        return None
+    return bytes(data[:count])
 
 
 def _count_unread(pipe: int) -> int:
