@@ -174,10 +174,18 @@ def test_a_job_reads_its_input_also_after_a_resume(cluster, feed):
     assert job.finish() == job.run(2, f"{feed} nohup sh -c {shlex.quote(READ)} | cat")
 
 
-def test_a_job_leaves_a_pipe_that_it_does_not_read_to_the_caller(cluster):
+@pytest.mark.parametrize("place", ["", "onnode 1", "onnode 1 onnode 2"])
+def test_a_job_leaves_a_pipe_that_it_does_not_read_to_the_caller(cluster, place):
     loop = "while read name; do longjob $name true; longjob --wait $name; echo $name; done"
     feed = "(echo a; echo b; until [ -e b/status ]; do sleep 0.3; done; echo c)"
-    assert Desk(cluster, 2).run(2, f"{feed} | {loop}") == "a\nb\nc\n"
+    assert Desk(cluster, 2).run(2, f"{feed} | {place} sh -c '{loop}'") == "a\nb\nc\n"
+
+
+@pytest.mark.parametrize("feed", ["seq 3 |", "seq 200000 |"])
+def test_a_job_reads_a_pipe_of_another_node(cluster, feed):
+    desk = Desk(cluster, 2)
+    desk.run(2, f"{feed} onnode 1 longjob job cksum; longjob --wait job")
+    assert desk.run(2, "cat job/output") == desk.run(2, f"{feed} cksum")
 
 
 def test_a_job_ignores_a_terminal(cluster):
@@ -220,6 +228,19 @@ def test_a_stop_loses_work_only_with_force(cluster):
     result = job.try_run(1, "longjob --stop --force job")
     assert (result.status, job.look()["state"]) == (0, "stopped")
     assert "the work since its last checkpoint is lost" in result.err
+
+
+def test_a_job_keeps_running_if_its_checkpoint_cannot_get_its_name(cluster):
+    job = LongJob(cluster, AWAIT, every="1h")
+    job.save_now()
+    job.wait_logged("resuming")
+    wait_until(lambda: job.try_run(2, "pgrep -x sleep").status == 0, "the job runs")
+    job.run(2, "mkdir -p job/checkpoint.previous/obstacle")
+    result = job.try_run(1, "longjob --stop job")
+    assert (result.status, job.look()["state"]) == (1, "running")
+    job.run(2, "rm -r job/checkpoint.previous")
+    job.finish()
+    assert job.read_log().count("resuming") == 1
 
 
 def test_a_drain_leaves_a_job_that_cannot_be_saved_and_names_it(cluster):

@@ -168,6 +168,60 @@ def test_the_changes_of_other_processes_are_never_undone(cluster):
         assert "from the beginning, with the files as they are" in job.read_log()
 
 
+# Its page is dirty before the job's write, and it never closes the file.
+MAPS = """
+import mmap, os, time
+memory = mmap.mmap(os.open("common", os.O_RDWR), 0)
+memory[4:5] = b"m"
+open("mapped", "w").close()
+while not os.path.exists("done"):
+    time.sleep(0.1)
+memory[4:9] = b"other"
+memory.flush()
+open("written", "w").close()
+while not os.path.exists("go"):
+    time.sleep(0.3)
+"""
+
+
+def test_a_write_through_a_mapping_or_another_link_is_never_undone(cluster):
+    script = f"{AHEAD}; [ -e go ] || echo job 1<>common; {DONE}"
+    before = "echo old ..... >common"
+    near, far = (LongJob(cluster, script, before=before, every="1h") for _ in range(2))
+    linked = LongJob(cluster, script, before=f"{before}; mkdir d; ln common d", every="1h")
+    jobs = near, far, linked
+    for job in jobs:
+        job.save_now()
+    for node, job in (2, near), (1, far):
+        job.detach(node, f"python3 -c {shlex.quote(MAPS)}")
+        job.wait_for_file("mapped")
+    for job in jobs:
+        job.run(1, "touch ahead")
+    linked.wait_for_file("done")
+    linked.run(1, "printf other | dd of=d/common bs=1 seek=4 conv=notrunc; touch written")
+    for job in jobs:
+        job.wait_for_file("written")
+    cluster.run(2, "sync")
+    cluster.crash(2)
+    for job in jobs:
+        job.finish()
+        assert job.run(1, "cat common") == "job\nother\n"
+
+
+def test_a_checkpoint_follows_another_process_s_change_and_another_node_s_death(cluster):
+    job = LongJob(cluster, f"touch ready; echo job >common; {DONE}", every="1h")
+    job.wait_for_file("done")
+    job.run(1, "echo other >common")
+    job.wait_for_file("job/checkpoint")
+    before = job.run(2, "stat -c %y job/checkpoint")
+    cluster.run(2, "sync")
+    cluster.crash(1)
+    wait_until(lambda: job.try_run(2, "stat -c %y job/checkpoint").out not in {"", before}, "saved")
+    # The events that the node has lost might have voided the former checkpoint.
+    wait_until(lambda: "previous" not in job.run(2, "ls job"), "the former checkpoint is gone")
+    job.run(2, "touch go; longjob --wait job")
+
+
 def test_a_job_changes_nothing_after_its_keeper_was_killed(cluster):
     script = f"trap 'rm needed; exit 1' TERM; echo kept >needed; {AWAIT}; cat needed"
     job = LongJob(cluster, script, every="1h")

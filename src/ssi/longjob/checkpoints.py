@@ -89,10 +89,16 @@ def check_job(pid: int) -> None:
     _finish(_start(*CHECKPOINT, "--check", str(pid)))
 
 
-def save(pid: int, path: Path, on_pause: OnPause, *, kill: bool) -> None:
+def save(
+    pid: int, path: Path, on_pause: OnPause, on_written: Callable[[], None], *, kill: bool
+) -> None:
+    """The processes are killed only if `on_written` has succeeded."""
     child = _start(*CHECKPOINT, "--pause", *(["--kill"] if kill else []), str(pid), path)
-    _serve_pause(child, on_pause)
+    if _serve_pause(child, on_pause) and kill:
+        _serve_pause(child, lambda _: on_written())
     _finish(child)
+    if not kill:
+        on_written()
 
 
 def _name_restored(paths: Iterable[str]) -> list[str]:

@@ -32,7 +32,7 @@ from ssi.longjob.journal import START
 from ssi.longjob.recorder import OpenFile
 from ssi.longjob.rollback import Rollback, Void
 from ssi.longjob.stdin import Input
-from ssi.longjob.tracker import Tracker
+from ssi.longjob.tracker import KEPT, Tracker
 
 HEAD = 'trap : HUP INT TERM; (exec "$@"); exit $?'
 """The script of the job's first process. It adopts orphans, which a checkpoint would miss, and
@@ -74,7 +74,7 @@ class Keeper:
             signal.signal(number, lambda *_: None)
         os.umask(self._job.umask)
         processes.adopt_orphans()
-        self._tracker = Tracker(directory, self._on_loss)
+        self._tracker = Tracker(directory, self._on_loss, self._wake_up)
 
     def run(self) -> None:
         """Return when the job has ended, or has been stopped."""
@@ -256,9 +256,12 @@ class Keeper:
         due_s, hurried_s = time.monotonic() + every_s, -every_s
         while child.poll() is None:
             # Lost checkpoints are replaced early, but a job may lose each new one at once.
-            if self._report_loss() and time.monotonic() > hurried_s + every_s:
+            is_lost = self._report_loss() or self._tracker.has_conflict
+            if is_lost and time.monotonic() > hurried_s + every_s:
                 hurried_s = time.monotonic()
                 due_s = min(due_s, hurried_s + AGAIN_S)
+            if self._tracker.has_gap and not self._failures:
+                due_s = min(due_s, time.monotonic())
             if self._is_stopping:
                 return self._stop_job(child)
             if self._wait(due_s - time.monotonic(), ended) and self._answer(child):
@@ -282,7 +285,11 @@ class Keeper:
 
     def _on_loss(self, reason: str) -> None:
         self._loss = reason
-        os.write(self._wake, b"\0")
+        self._wake_up()
+
+    def _wake_up(self) -> None:
+        with contextlib.suppress(BlockingIOError):
+            os.write(self._wake, b"\0")
 
     def _report_loss(self) -> bool:
         """Remove the checkpoints if the undo log has ended; return whether it has."""
@@ -348,6 +355,9 @@ class Keeper:
         if self._failures == FAILURES and not self._directory.list_checkpoints():
             # The job may save its own progress in files, which a rollback would remove.
             self._tracker.discard()
+        elif self._failures >= FAILURES and self._tracker.has_gap:
+            self._tracker.discard()
+            self._loss = "inotify has lost events, so other processes may have changed its files"
         return min(every_s, AGAIN_S * 2 ** min(self._failures - 1, 20))
 
     def _try_to_save(self, child: Child, *, kill: bool) -> bool:
@@ -356,6 +366,9 @@ class Keeper:
             self._save(kill=kill)
         except (OSError, SsiError) as error:
             directory.fresh.unlink(missing_ok=True)
+            if not self._tracker.sees_changes and child.poll() is None:
+                self._tracker.discard()
+                self._loss = NO_WATCH
             self._failure = str(error)
             if self._failure != before and child.poll() is None:
                 kept = "; the one before is kept" if directory.list_checkpoints() else ""
@@ -382,14 +395,19 @@ class Keeper:
             tracker.begin_segment(opened)
 
         self._release_removed()
-        checkpoints.save(self._head, directory.fresh, on_pause, kill=kill)
+        checkpoints.save(self._head, directory.fresh, on_pause, self._keep_checkpoint, kill=kill)
+
+    def _keep_checkpoint(self) -> None:
+        """Give the new checkpoint its name."""
+        directory, tracker = self._directory, self._tracker
         os.sync()
         tracker.mark(checkpoints.read_head(directory.fresh).signature)
         if directory.newest.exists():
             directory.newest.replace(directory.previous)
         directory.fresh.replace(directory.newest)
         sync_path(directory.path)
-        tracker.prune()
+        if tracker.prune() < KEPT:
+            directory.previous.unlink(missing_ok=True)
 
     def _publish(self) -> None:
         directory, shared = self._directory, self._job.shared

@@ -70,9 +70,9 @@ class Observer(Protocol):
         """Return whether a file is the keeper's business, although a descendant changes it."""
 
     def watch_directory(self, path: str) -> bool:
-        """Return False if changes in the directory would go unnoticed."""
+        """Return False if changes in the directory, or to the file, would go unnoticed."""
 
-    def watch_path(self, path: str) -> None: ...
+    def watch_path(self, path: str, *, appends: bool) -> None: ...
 
 
 @dataclasses.dataclass(slots=True)
@@ -91,6 +91,12 @@ def _identify(status: os.stat_result) -> Identity:
 def _has_entries(path: str) -> bool:
     with os.scandir(path) as entries:
         return any(entries)
+
+
+def _clean_pages(path: str) -> None:
+    """The kernel reports another process's write through a mapping only if the page is clean."""
+    with files.opened(path, os.O_RDONLY) as fd:
+        os.fdatasync(fd)
 
 
 @functools.cache
@@ -143,6 +149,9 @@ class Recorder:
             if stat.S_ISDIR(status.st_mode):
                 self._add(Directory(path, *Attributes.list_fields(status)))
             elif stat.S_ISREG(status.st_mode):
+                self._watch(path)
+                self._watch_links(path, status)
+                _clean_pages(path)
                 self._add(Copied(path, *Attributes.list_fields(status), self._copy(path)))
                 self._contents[_identify(status)] = _Content(0, only_appends=False)
                 self._aliases[status.st_ino] = path
@@ -202,17 +211,22 @@ class Recorder:
             self._unsynced, self.uses_other_disks = parents, True
         for path in paths:
             if parent_of(path) != os.fspath(self.segment.path):
-                self._watch(path)
+                self._watch(path, appends=isinstance(entry, Created | Written) and entry.appends)
         self.segment.add(entry, sync=not is_ordered)
 
-    def _watch(self, path: str) -> None:
+    def _watch(self, path: str, *, appends: bool = False) -> None:
         parent = parent_of(path)
         if parent not in self._parents:
             self.segment.add(Parent(parent, os.lstat(parent).st_ino), sync=False)
             self._parents[parent] = self._observer.watch_directory(parent)
         if self._parents[parent]:
-            self._observer.watch_path(path)
+            self._observer.watch_path(path, appends=appends)
         else:
+            self.segment.foreign.add([path])
+
+    def _watch_links(self, path: str, status: os.stat_result) -> None:
+        """The watch of a directory misses a write through a file's name in another directory."""
+        if status.st_nlink > 1 and not self._observer.watch_directory(path):
             self.segment.foreign.add([path])
 
     def _copy(self, path: str) -> str:
@@ -348,6 +362,7 @@ class Recorder:
         content = self._contents.get(identity)
         if content is None or (content.only_appends and not appends):
             self._add(Written(path, status.st_ino, status.st_size, status.st_mtime_ns, appends))
+            self._watch_links(path, status)
             content = self._contents[identity] = _Content(status.st_size, appends)
         self._old.add(identity)
         return content
@@ -356,6 +371,8 @@ class Recorder:
         missing = [number for number in wanted if number not in content.chunks]
         if not missing:
             return
+        if not content.chunks:
+            _clean_pages(path)
         with files.opened(path, os.O_RDONLY) as fd:
             for number in missing:
                 offset = number * CHUNK

@@ -18,7 +18,7 @@ from ssi.longjob.directory import JobDirectory
 from ssi.longjob.journal import ALIVE_S, Journal, Mark
 from ssi.longjob.recorder import EVERYTHING, OpenFile, Recorder, Unrecordable
 from ssi.longjob.stdin import Input
-from ssi.longjob.watch import Change, Watch
+from ssi.longjob.watch import LOST, Change, Watch
 
 KEPT = 2
 """The log leads back to so many checkpoints."""
@@ -37,9 +37,21 @@ def _start_thread(work: Callable[[], None]) -> None:
 
 
 class Tracker:
-    def __init__(self, directory: JobDirectory, on_loss: Callable[[str], None]) -> None:
-        """`on_loss` gets the reason why the log has ended, in any thread."""
+    def __init__(
+        self, directory: JobDirectory, on_loss: Callable[[str], None], wake: Callable[[], None]
+    ) -> None:
+        """`on_loss` gets the reason why the log has ended, and `wake` reports a conflict or a gap.
+
+        Any thread may call either.
+        """
         self.journal = Journal(directory.changes)
+        self.has_conflict = False
+        """Another process has changed a file of the job, which may void the checkpoints."""
+        self.has_gap = False
+        """Other processes' changes since a checkpoint may be missing from the log."""
+        self._has_new_gap = False
+        """The same for the last segment."""
+        self._wake = wake
         self._fresh = os.fspath(directory.fresh)
         self._inputs = set(map(os.fspath, Input(directory).paths))
         self._on_loss = on_loss
@@ -49,6 +61,8 @@ class Tracker:
         self._volatile: set[str] = set()
         self._recorded: dict[str, int] = {}
         """The paths with records, and the number of the last checkpoint before each."""
+        self._appended: set[str] = set()
+        """Of these paths, the files to which the job has only appended."""
         self._directories: dict[str, int] = {}
         """The watched directories, likewise."""
         self._checkpoints = 0
@@ -95,6 +109,7 @@ class Tracker:
                 segment.remove()
                 raise
             self._recorder, self._base = recorder, segment.records.stat().st_size
+            self.has_conflict = self._has_new_gap = False
             if self._watch:
                 self._watch.reset()
 
@@ -106,15 +121,19 @@ class Tracker:
             self._recorder.segment.set_mark(Mark(signature, self._base))
             self._checkpoints += 1
 
-    def prune(self) -> None:
-        """Forget what only checkpoints need that no longer exist."""
+    def prune(self) -> int:
+        """Shorten the log after a checkpoint; return to how many checkpoints it leads back."""
         with self._lock:
-            self.journal.keep_last(KEPT)
-            oldest = self._checkpoints - KEPT
+            count = 1 if self.has_gap else KEPT
+            self.journal.keep_last(count)
+            self.has_gap = self._has_new_gap
+            oldest = self._checkpoints - count
             self._recorded = {path: at for path, at in self._recorded.items() if at >= oldest}
+            self._appended.intersection_update(self._recorded)
             self._directories = {path: at for path, at in self._directories.items() if at >= oldest}
             if self._watch:
                 self._watch.keep_directories(set(self._directories))
+            return count
 
     def release(self, inodes: Collection[int]) -> None:
         """Let the removed files that the job has open lose their last name."""
@@ -127,6 +146,7 @@ class Tracker:
         with self._lock:
             self._recorder = None
             self._recorded.clear()
+            self.has_conflict = self.has_gap = self._has_new_gap = False
             self.journal.keep_last(0)
 
     # -- the threads -------------------------------------------------------------------------------
@@ -168,13 +188,24 @@ class Tracker:
         self._directories[path] = self._checkpoints
         return not self._watch or self._watch.add_directory(path)
 
-    def watch_path(self, path: str) -> None:
+    def watch_path(self, path: str, *, appends: bool) -> None:
+        if not appends:
+            self._appended.discard(path)
+        elif path not in self._recorded:
+            self._appended.add(path)
         self._recorded[path] = self._checkpoints
 
     def _note_foreign(self) -> None:
-        changed = self._watch.read_foreign() if self._watch else ()
-        paths = {path for path in changed if path in self._recorded}
-        if paths and self._recorder:
+        changed = set(self._watch.read_foreign() if self._watch else ())
+        if not self._recorder:
+            return
+        if LOST in changed:
+            self.has_gap = self._has_new_gap = True
+            self._wake()
+        if paths := {path for path in changed if path in self._recorded}:
             self._recorder.segment.foreign.add(paths)
             for path in paths:
                 del self._recorded[path]
+        if paths - self._appended:
+            self.has_conflict = True
+            self._wake()

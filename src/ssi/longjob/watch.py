@@ -29,9 +29,12 @@ _ANSWER = struct.Struct("=Qqq")
 _EVENT = struct.Struct("=iIII")
 _BUFFER = 2**16
 _MODIFIED_MOVED_CREATED_DELETED = 0x3C2
-_OVERFLOW = 0x4000
+_MODIFIED, _OVERFLOW = 0x2, 0x4000
 _FLOOD = 1000
-"""An overflow after fewer events only says that a node has died, with its last changes."""
+"""An overflow after fewer events usually says that a node has died with its last events."""
+
+LOST = ""
+"""Takes the place of a path if some changes may be unreported."""
 
 
 class Kind(enum.IntEnum):
@@ -102,7 +105,10 @@ class Watch:
         os.write(self._changes, _ANSWER.pack(0, 0, 0))
 
     def add_directory(self, path: str) -> bool:
-        """Watch other processes' changes; False if no watch is free, or `path` is not readable."""
+        """Watch other processes' changes in a directory, or to a file.
+
+        Returns False if no watch is free, or `path` is not readable.
+        """
         name, mask = os.fsencode(path), _MODIFIED_MOVED_CREATED_DELETED
         number: int = self._libc.inotify_add_watch(self._inotify, name, mask)
         if number >= 0:
@@ -127,11 +133,16 @@ class Watch:
                     yield number, mask, os.fsdecode(data[offset - length : offset].rstrip(b"\0"))
 
     def read_foreign(self) -> Iterator[str]:
-        """Yield the paths that other processes have changed."""
+        """Yield the paths that other processes have changed, or LOST."""
         for count, (number, mask, name) in enumerate(self._read_events()):
             if mask & _OVERFLOW and count >= _FLOOD:
                 raise OSError(
                     "other processes have changed too many files in the job's directories"
                 )
-            for directory in self._directories.get(number, ()) if name else ():
-                yield f"{directory.rstrip('/')}/{name}"
+            if mask & _OVERFLOW:
+                yield LOST
+            for path in self._directories.get(number, ()):
+                if name:
+                    yield f"{path.rstrip('/')}/{name}"
+                elif mask & _MODIFIED:
+                    yield path

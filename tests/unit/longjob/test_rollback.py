@@ -46,7 +46,7 @@ class Job:
     def watch_directory(self, _):
         return self.can_watch
 
-    def watch_path(self, _):
+    def watch_path(self, _, *, appends):
         pass
 
     def checkpoint(self, name, *opened):

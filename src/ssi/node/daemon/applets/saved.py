@@ -44,7 +44,11 @@ def _add_checkpoint_arguments(parser: AppletParser) -> None:
     parser.add_argument(
         "--locks", action="store_true", help="save file locks too, for `restart` to take again"
     )
-    parser.add_argument("--pause", action="store_true", help=_PAUSE)
+    parser.add_argument(
+        "--pause",
+        action="store_true",
+        help=f"{_PAUSE}; with -k, wait again when FILE is complete, before the kill",
+    )
     parser.add_argument("pid", metavar="PID", help="a process of any node")
     parser.add_argument("file", metavar="FILE", nargs="?", help="on the node of this command")
 
@@ -77,6 +81,8 @@ async def _checkpoint(call: Invocation) -> int:
             await taken.end(kill=False)
         await _write(taken, request, output)
         await _order(request, output, "keep")
+        if options.pause and options.kill:
+            await _order(request, output, "pause")
         if not ends_early:
             await taken.end(kill=options.kill)
     return 0
