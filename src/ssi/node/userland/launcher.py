@@ -433,9 +433,6 @@ class Launcher:
             self._send(_HEAD.pack(_Request.END, b""))
 
     def _send_start(self, packet: bytes, details: bytes, fds: Sequence[int]) -> None:
-        for first in range(_PACKET_FDS, len(fds), _PACKET_FDS):
-            self._send(_HEAD.pack(_Request.MORE, b""), fds[first : first + _PACKET_FDS])
-        fds = fds[:_PACKET_FDS]
         if len(packet) + len(details) <= MAX_PACKET:
             self._send(packet + details, fds)
             return
@@ -446,6 +443,9 @@ class Launcher:
     def _send(self, data: bytes, fds: Sequence[int] = ()) -> None:
         if self._socket is None:
             raise SsiError("the launcher is gone")
+        for first in range(_PACKET_FDS, len(fds), _PACKET_FDS):
+            self._send(_HEAD.pack(_Request.MORE, b""), fds[first : first + _PACKET_FDS])
+        fds = fds[:_PACKET_FDS]
         try:
             socket.send_fds(self._socket, [data], list(fds))
         except BlockingIOError:
