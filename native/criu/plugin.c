@@ -113,15 +113,21 @@ static bool has_name(socklen_t size)
 	return size > sizeof(sa_family_t);
 }
 
-/* ssid replaces half a pair in the images. A socket with a name is connected to another program. */
+static bool is_syslog(const struct sockaddr_un *address)
+{
+	return !strcmp(address->sun_path, "/run/syslog") || !strcmp(address->sun_path, "/dev/log");
+}
+
+/* ssid replaces half a pair in the images, and a client of the syslog (src/ssi/node/migration/tree/syslog.py).
+ * Any other socket with a name is connected to another program. */
 static int dump_socket(int fd, int id)
 {
-	struct sockaddr_un own, other;
+	struct sockaddr_un own, other = { 0 };
 	socklen_t own_size = sizeof(own), other_size = sizeof(other);
 
 	(void)id;
 	if (!getenv(MOVE_VARIABLE) || getsockname(fd, (struct sockaddr *)&own, &own_size) || has_name(own_size) ||
-	    getpeername(fd, (struct sockaddr *)&other, &other_size) || has_name(other_size))
+	    getpeername(fd, (struct sockaddr *)&other, &other_size) || (has_name(other_size) && !is_syslog(&other)))
 		return -ENOTSUP;
 	return 0;
 }

@@ -77,6 +77,7 @@ def test_a_drain_does_what_its_check_says(cluster):
 def test_interactive_work_does_not_block(cluster, has_packages):
     if has_packages:
         install_packages(cluster, *desktop.PACKAGES)
+        cluster.run(1, "sh", "-c", desktop.ALLOW_SUDO)
     session = desktop.Desktop(cluster, 3, desktop.INSTALLED if has_packages else desktop.COMMON)
     for options in ["--check"], []:
         assert not list_blockers(cluster, 3, *options)

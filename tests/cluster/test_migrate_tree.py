@@ -43,7 +43,15 @@ def test_families_outlive_their_first_node_and_return_to_it(trio):
 
 
 @pytest.mark.parametrize(
-    "kind", ["pipeline", "make", "pool", "sharing", pytest.param("tmux", marks=pytest.mark.short)]
+    "kind",
+    [
+        "pipeline",
+        "make",
+        "pool",
+        "sharing",
+        "syslog",
+        pytest.param("tmux", marks=pytest.mark.short),
+    ],
 )
 def test_a_saved_family_goes_on_at_another_node(trio, kind):
     job = start(trio, 2, kind)

@@ -58,7 +58,7 @@ COMMON = {
 }
 """The programs of the tests' root."""
 
-PACKAGES = "htop", "less", "vim-tiny", "nodejs", "default-jdk-headless"
+PACKAGES = "htop", "less", "vim-tiny", "nodejs", "default-jdk-headless", "sudo"
 _JAVA = (
     "class A { public static void main(String[] a) { System.out.println(6 * 111);"
     " System.out.println(new java.util.Scanner(System.in).nextInt() * 111); } }"
@@ -68,10 +68,15 @@ INSTALLED = {
     "htop": Window([(line("htop"), "Load average")], [("h", "CPU usage bar")]),
     "less": Window([(line("seq 500 | less"), "23")], [("G", "(END)")]),
     "vi": _VI,
+    "sudo": Window([(line("sudo -s"), "root@")], [(line("id"), "uid=0")]),
     "node": Window([(line("node"), "Welcome"), (line("a = 6"), "")], [(line("a * 111"), "666")]),
     "java": Window([(line(f"echo '{_JAVA}' >A.java; java A.java"), "666")], [(line("7"), "777")]),
 }
 """The programs of PACKAGES."""
+
+ALLOW_SUDO = (
+    "id 4242 || useradd -u 4242 worker; echo '#4242 ALL=NOPASSWD: ALL' >/etc/sudoers.d/desktop"
+)
 
 
 class Desktop(Desk):

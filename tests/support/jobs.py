@@ -58,7 +58,19 @@ user = struct.unpack("3i", client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCR
 print(client.recv(6).decode(), user, os.eventfd_read(counter), memory[:6].decode())
 print(*(os.waitpid(pid, 0)[1] >> 8 for pid in (zombie, child)))
 """
+# As `sudo` does, the process shares its connection to the syslog with a child.
+LOGS = f"""
+import os, socket
+log = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+log.connect("/dev/log")
+if os.fork():
+    os.wait()
+else:
+    os.system({AWAIT!r})
+print(log.send(b"<14>job: goes on"), log.getpeername(), os.fstat(log.fileno()).st_uid)
+"""
 JOBS = {
+    "syslog": (shlex.join(["python3", "-c", LOGS]), "16 /run/syslog 4242\n" * 2),
     "pipeline": (PIPELINE, "100000 50000.5\n"),
     "lock": (LOCKED, "locked\n"),
     "make": (f"echo {shlex.quote(MAKEFILE)} >Makefile; make -j3", "b\nc\nd\n"),

@@ -29,6 +29,7 @@ from ssi.node.migration.criu.rewrite import FileType
 from ssi.node.migration.files import kernelfiles
 from ssi.node.migration.files.locks import list_locks
 from ssi.node.migration.move.spec import RemoteFile
+from ssi.node.migration.tree import syslog
 from ssi.node.objects.relay.relays import Relays
 from ssi.node.objects.relay.saved import SavedSocket, pass_descriptors, path_of
 from ssi.node.objects.unix.peers import ask_unix
@@ -264,7 +265,7 @@ def find_shared(pid: int, inside: Insiders) -> set[int]:
         status = Path(f"/proc/{pid}/fd/{fd}").stat()
         if name.startswith("pipe:"):
             pipes.setdefault(name, []).append(fd)
-        elif name.startswith("socket:"):
+        elif name.startswith("socket:") and not syslog.is_client(status.st_ino, inside):
             inodes[fd] = status.st_ino
         elif stat.S_ISREG(status.st_mode):
             files.append(fd)

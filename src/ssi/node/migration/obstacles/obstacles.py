@@ -44,7 +44,7 @@ from ssi.node.migration.obstacles import (
     threads,
     unsupported,
 )
-from ssi.node.migration.tree import servers, shape, terminals
+from ssi.node.migration.tree import servers, shape, syslog, terminals
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.devfs.inodes import DIRECTORY
 from ssi.node.objects.mount import CONTROL
@@ -411,7 +411,11 @@ def _find_descriptors(pid: int, inside: Insiders, *, to_leave: bool) -> Iterator
                 yield f"descriptor {fd} is {what}"
             elif to_leave and target.startswith("socket:"):
                 ends[fd] = ask_unix(_number(target))
-    connected = {fd: end for fd, end in ends.items() if end.peer or end.is_half(own)}
+    connected = {
+        fd: end
+        for fd, end in ends.items()
+        if (end.peer or end.is_half(own)) and not syslog.is_client(_number(targets[fd]), inside)
+    }
     yield from _find_in_pairs(pid, connected, inside)
     yield from locks.find_obstacles(pid, inside)
 

@@ -13,6 +13,7 @@ from ssi.node.base.capabilities import Capability
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
 from ssi.node.base.smallfiles import read_text
+from ssi.node.migration.tree import syslog
 from ssi.node.objects.unix.bound import TCP_LISTEN
 from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix, find_clients
 from ssi.node.process.descriptors import list_open
@@ -60,7 +61,7 @@ def _describe_unix(inode: int, inside: Insiders, *, to_leave: bool) -> str:
     is_server = socket_.name and socket_.kind == socket.SOCK_DGRAM
     if to_leave and is_server and (clients := find_clients(inode) - set(own)):
         return f"a Unix socket to which {name_owner(clients)} is connected by {socket_.name}"
-    if not socket_.is_half(own):
+    if not socket_.is_half(own) or syslog.is_client(inode, inside):
         return ""
     return _describe_half(socket_, inside, to_leave=to_leave)
 

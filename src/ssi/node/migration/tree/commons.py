@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A family's terminals, FIFOs and Unix servers, which ssid itself saves and restores."""
+"""A family's terminals, FIFOs, Unix servers and syslog clients, which ssid saves and restores."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from ssi.node.base.smallfiles import read_bytes, write_bytes
 from ssi.node.cluster.state.objects import Home
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
-from ssi.node.migration.tree import fifos, servers, terminals
+from ssi.node.migration.tree import fifos, servers, syslog, terminals
 from ssi.node.migration.tree.gates import GateKind, Gates
 from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.porter.frames import ObjectKind
@@ -43,10 +43,11 @@ class Side(enum.StrEnum):
     MASTER = "master"
     SLAVE = "slave"
     FIFO = "fifo"
+    SYSLOG = "syslog"
 
 
 class End(Record):
-    """An open file of a terminal or a FIFO."""
+    """An open file of a terminal or a FIFO, or a connection to the syslog."""
 
     entry: Natural
     side: Side
@@ -130,6 +131,8 @@ class Copies:
         return self._masters[index]
 
     def _open(self, end: End, asker: int) -> int:
+        if end.side is Side.SYSLOG:
+            return syslog.connect(end.flags, asker)
         if end.side is Side.FIFO:
             if end.index not in self._pipes:
                 self._pipes[end.index] = fifos.make(self._objects.pipes[end.index], asker)
@@ -185,6 +188,8 @@ class Commons:
         for index, path in enumerate(self.list_fifos(inside)):
             pipes.append(fifos.read(path, inside))
             ends += _list_ends(directory, inside.holders[path], Side.FIFO, index)
+        for holders in syslog.list_clients(inside):
+            ends += _list_ends(directory, holders, Side.SYSLOG, 0)
         objects = Objects(ptys, pipes, list(servers.read_all(inside)), ends)
         if objects.bound:
             servers.protect_files(directory, objects.bound)
