@@ -89,6 +89,33 @@ def test_only_the_justified_values_change(trio, way):
     subject.run(1, f"kill {subject.pid}")
 
 
+OPTIONS = """\
+import os, socket, subprocess
+IP, IPV6, TCP, UDP = 0, 41, 6, 17
+for_datagrams = [(1, 35, 1), (IP, 8, 1), (IP, 10, 2), (IP, 11, 1), (IP, 13, 1), (UDP, 103, 900)]
+for_ipv6 = [(IPV6, 16, 7), (IPV6, 49, 1), (IPV6, 51, 1), (IPV6, 66, 1), (IPV6, 67, 32)]
+wanted = {
+    socket.socket(socket.AF_INET, socket.SOCK_DGRAM): [*for_datagrams, (IP, 1, 32), (IP, 2, 9)],
+    socket.socket(socket.AF_INET6, socket.SOCK_DGRAM): for_datagrams + for_ipv6,
+    socket.create_server(("", 0)): [(TCP, 1, 1), (TCP, 9, 3), (TCP, 18, 5000), (TCP, 25, 4096)],
+}
+def read():
+    pairs = ((one, option[:2]) for one in wanted for option in wanted[one])
+    return {(one.fileno(), *name): one.getsockopt(*name) for one, name in pairs}
+for one, options in wanted.items():
+    for option in options:
+        one.setsockopt(*option)
+before = read()
+for node in "21":
+    subprocess.run(["migrate", node, str(os.getpid())], check=True)
+    print(sorted(read().items() - before.items()))
+"""
+
+
+def test_a_move_keeps_the_options_of_sockets(trio):
+    assert trio.run(1, "python3", "-c", OPTIONS) == "[]\n[]\n"
+
+
 LEADS = """\
 import os, subprocess
 def show(*words):

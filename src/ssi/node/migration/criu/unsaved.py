@@ -21,6 +21,7 @@ from ssi.node.base.libc import syscall
 from ssi.node.base.shown import read_shown, show_start
 from ssi.node.base.smallfiles import read_bytes, read_record, write_bytes
 from ssi.node.base.timens import read_offsets
+from ssi.node.migration.criu import socketoptions
 from ssi.node.migration.criu.images import Fields, read
 
 NAME = "unsaved.img"
@@ -49,6 +50,7 @@ class Inode(Record):
     gid: Uid
     mode: Natural
     times_ns: tuple[int, int]
+    options: Sequence[socketoptions.Option] = ()
 
 
 class Thread(Record):
@@ -85,9 +87,11 @@ def save(pids: Sequence[int], threads: Sequence[int], directory: Path) -> None:
         for fd, found in _list_nameless(pid):
             times = found.st_atime_ns, found.st_mtime_ns
             mode = stat.S_IMODE(found.st_mode)
-            inodes.append(Inode(pid, fd, found.st_uid, found.st_gid, mode, times))
-            if stat.S_ISSOCK(found.st_mode):
+            options = []
+            if stat.S_ISSOCK(found.st_mode) and found.st_ino not in sockets:
                 sockets[found.st_ino] = found.st_uid, found.st_gid
+                options = socketoptions.list_changed(pid, fd)
+            inodes.append(Inode(pid, fd, found.st_uid, found.st_gid, mode, times, options))
     saved = Unsaved([_read_thread(thread, ahead_ns) for thread in threads], filters, inodes)
     write_bytes(directory / NAME, wire.encode(saved))
     if zombies := "".join(map(_describe_zombie, set(threads).difference(pids))):
@@ -161,3 +165,5 @@ def _restore_inode(inode: Inode) -> None:
         os.chown(path, inode.uid, inode.gid)
         os.chmod(path, inode.mode)  # noqa: PTH101 - a Path would take as long
         os.utime(path, ns=inode.times_ns)
+        if inode.options:
+            socketoptions.restore(inode.pid, inode.fd, inode.options)
