@@ -71,6 +71,27 @@ def test_processes_are_seen_moved_and_killed(machines):
     assert alpha.run(moves) == "node2\nnode1\n"
 
 
+def test_a_process_with_no_new_privs_stays_away(machines):
+    alpha = machines[0]
+    pid = alpha.run("setsid setpriv --no-new-privs sleep 1000 >/dev/null 2>&1 & echo $!").strip()
+    wait_until(lambda: alpha.run(f"ps -o comm= {pid}") == "sleep\n", "the process sleeps")
+    assert "no new privileges" in alpha.try_run(f"migrate 2 {pid} && migrate 1 {pid}").err
+    assert alpha.run(f"where_pid {pid} && kill {pid}") == "2\n"
+
+
+def test_a_long_job_resumes_after_a_stop(machines):
+    alpha = machines[0]
+    job = "echo $$; until [ -e go ]; do sleep 1; done; echo $$; cat"
+    alpha.run(f"echo input | longjob job sh -c '{job}'")
+    wait_until(lambda: alpha.try_run("cat job/output").out, "the job runs")
+    alpha.run("longjob --stop job && longjob --resume job && touch go && longjob --wait job")
+    before, after, read = alpha.run("cat job/output").split()
+    assert (after, read) == (before, "input")
+    log = alpha.run("cat job/log; rm -r job go")
+    assert log.count("beginning") == 1
+    assert "this kernel cannot report the job's changes" in log
+
+
 def test_two_nodes_overwrite_no_output(machines):
     alpha = machines[0]
     assert alpha.run("{ echo a; onnode 2 echo b; echo c; } >out; cat out") == "a\nb\nc\n"
