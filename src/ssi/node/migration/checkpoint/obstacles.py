@@ -16,22 +16,22 @@ from ssi.node.migration.checkpoint import deletedfiles
 from ssi.node.migration.files import kernelfiles, usedfiles
 from ssi.node.migration.files.locks import list_locks
 from ssi.node.process.files.device import PATH, duplicated
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.local.jobcontrol import list_children
 
 
-def find_losses(inside: Insiders, fifos: Collection[str]) -> Iterator[str]:
+def find_losses(processes: ProcessSet, fifos: Collection[str]) -> Iterator[str]:
     """Yield the state that saved processes would lose or find changed; `fifos` are saved too."""
-    yield from _find_own(inside.first, inside, fifos)
-    for pid in inside.pids[1:]:
+    yield from _find_own(processes.first, processes, fifos)
+    for pid in processes.pids[1:]:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            yield from (f"its descendant {pid}: {one}" for one in _find_own(pid, inside, fifos))
+            yield from (f"its descendant {pid}: {one}" for one in _find_own(pid, processes, fifos))
 
 
-def find_locks(inside: Insiders) -> Iterator[str]:
+def find_locks(processes: ProcessSet) -> Iterator[str]:
     """Yield the file locks, which stop protecting their files when the saved processes exit."""
-    for pid in inside.pids:
-        whose = "" if pid == inside.first else f"its descendant {pid}: "
+    for pid in processes.pids:
+        whose = "" if pid == processes.first else f"its descendant {pid}: "
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             yield from (
                 f"{whose}the process holds a lock on {one.path} (use `checkpoint --locks`)"
@@ -39,22 +39,22 @@ def find_locks(inside: Insiders) -> Iterator[str]:
             )
 
 
-def _find_own(pid: int, inside: Insiders, fifos: Collection[str]) -> Iterator[str]:
-    for child in () if inside.is_tree else list_children(pid):
+def _find_own(pid: int, processes: ProcessSet, fifos: Collection[str]) -> Iterator[str]:
+    for child in () if processes.is_tree else list_children(pid):
         yield (
             f"the process has a child, process {child}, which would not be saved (use `checkpoint "
             "--tree`)"
         )
-    for fd, target in inside.opened[pid]:
+    for fd, target in processes.opened[pid]:
         with contextlib.suppress(FileNotFoundError):  # the descriptor has just been closed
-            if target not in fifos and (what := _describe(pid, fd, target, inside)):
+            if target not in fifos and (what := _describe(pid, fd, target, processes)):
                 yield f"descriptor {fd} is {what}"
     with contextlib.suppress(FileNotFoundError):
-        yield from _find_deleted(pid, inside)
+        yield from _find_deleted(pid, processes)
         yield from usedfiles.find_obstacles(pid)
 
 
-def _describe(pid: int, fd: int, target: str, inside: Insiders) -> str:
+def _describe(pid: int, fd: int, target: str, processes: ProcessSet) -> str:
     if kernelfiles.parse(target):
         return ""
     status = Path(f"/proc/{pid}/fd/{fd}").stat()
@@ -65,15 +65,15 @@ def _describe(pid: int, fd: int, target: str, inside: Insiders) -> str:
             else "a file or pipe of another node, as after `onnode` or a migration"
         )
     if stat.S_ISFIFO(status.st_mode) and not target.startswith("/"):
-        sharers = inside.find_sharers(pid, [fd])[fd]
-        if sharers and inside.is_tree:
+        sharers = processes.find_sharers(pid, [fd])[fd]
+        if sharers and processes.is_tree:
             return f"a pipe that process {sharers[0][0]} also has open"
         return (
             "a pipe that another process also has open (try `--tree` on a common ancestor)"
             if sharers
             else ""
         )
-    if inside.is_tree and not status.st_nlink and deletedfiles.can_save(pid, status):
+    if processes.is_tree and not status.st_nlink and deletedfiles.can_save(pid, status):
         return ""
     return _describe_file(target, status)
 
@@ -89,7 +89,7 @@ def _describe_file(target: str, status: os.stat_result) -> str:
     return f"a file in /proc: {target}" if target.startswith("/proc/") else ""
 
 
-def _find_deleted(pid: int, inside: Insiders) -> Iterator[str]:
+def _find_deleted(pid: int, processes: ProcessSet) -> Iterator[str]:
     for name in os.listdir(f"/proc/{pid}/map_files"):
         with contextlib.suppress(FileNotFoundError):
             path = f"/proc/{pid}/map_files/{name}"
@@ -97,7 +97,7 @@ def _find_deleted(pid: int, inside: Insiders) -> Iterator[str]:
             in_memory = target.startswith(("/memfd:", "/dev/zero", "/SYSV"))
             if in_memory or (status := Path(path).stat()).st_nlink:
                 continue
-            if not (inside.is_tree and deletedfiles.can_save(pid, status)):
+            if not (processes.is_tree and deletedfiles.can_save(pid, status)):
                 yield f"the process has mapped a deleted file: {target}"
 
 

@@ -49,7 +49,7 @@ from ssi.node.migration.obstacles.obstacles import (
 from ssi.node.migration.tree.sharedobjects import Objects
 from ssi.node.process.calls.remote import RemoteCalls
 from ssi.node.process.files import positions
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.table.inquiries import Locate, Reply
 from ssi.node.process.table.location import Locator
 from ssi.node.process.table.stops import read_stops
@@ -144,18 +144,18 @@ class Saves:
         return []
 
     async def _answer_obstacles(self, request: ListSaveObstacles) -> Reply:
-        inside = Insiders(request.pid, is_tree=request.is_tree)
-        found = await self._find(inside, request)
+        processes = ProcessSet(request.pid, is_tree=request.is_tree)
+        found = await self._find(processes, request)
         await learn_kernel()
-        return Reply(result=await asyncio.to_thread(count_copied, inside.pids), obstacles=found)
+        return Reply(result=await asyncio.to_thread(count_copied, processes.pids), obstacles=found)
 
     async def _find(
-        self, inside: Insiders, request: Save | ListSaveObstacles, tracer: int = 0
+        self, processes: ProcessSet, request: Save | ListSaveObstacles, tracer: int = 0
     ) -> list[str]:
         """Return why local processes cannot be saved; raises ProcessLookupError, or CannotMove."""
         caller = request.caller
-        await check_readable(inside.first, caller)
-        for pid in inside.pids[1:]:
+        await check_readable(processes.first, caller)
+        for pid in processes.pids[1:]:
             try:
                 with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                     await check_readable(pid, caller)
@@ -163,12 +163,12 @@ class Saves:
                 raise CannotMove(f"its descendant {pid}: {error}", number=error.number) from None
 
         def list_losses() -> list[str]:
-            for pid in inside.pids if tracer else ():
+            for pid in processes.pids if tracer else ():
                 positions.refresh_all(pid)
-            locks = () if request.with_locks else find_locks(inside)
-            return [*find_losses(inside, self._shared_objects.list_fifos(inside)), *locks]
+            locks = () if request.with_locks else find_locks(processes)
+            return [*find_losses(processes, self._shared_objects.list_fifos(processes)), *locks]
 
-        found = await self._obstacles.find_among(inside, to_leave=False, tracer=tracer)
+        found = await self._obstacles.find_among(processes, to_leave=False, tracer=tracer)
         return found or await asyncio.to_thread(list_losses)
 
     # -- on the caller's node --------------------------------------------------------------------
@@ -233,11 +233,11 @@ class Saves:
     async def _save(self, request: Save, call: Call) -> None:
         pid, caller = request.pid, request.caller
         await check_readable(pid, caller)
-        inside = Insiders(pid, is_tree=request.is_tree)
-        await self._dumps.make_all_ready(inside.pids)
-        if found := await self._find(inside.look_again(), request):
+        processes = ProcessSet(pid, is_tree=request.is_tree)
+        await self._dumps.make_all_ready(processes.pids)
+        if found := await self._find(processes.look_again(), request):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
-        await call.send(Size(await asyncio.to_thread(count_copied, inside.pids)))
+        await call.send(Size(await asyncio.to_thread(count_copied, processes.pids)))
         place = await call.receive(landing.Address)
         if place is None:
             raise ProtocolError("a save without a port for the images")
@@ -264,17 +264,17 @@ class Saves:
 
     async def _inspect_frozen(self, dump: Dump, request: Save) -> None:
         """Repeat the checks, as the process has run since; raises CannotMove."""
-        inside = Insiders(dump.pid, is_tree=dump.is_tree)
-        if found := await self._find(inside, request, dump.criu.pid):
+        processes = ProcessSet(dump.pid, is_tree=dump.is_tree)
+        if found := await self._find(processes, request, dump.criu.pid):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
 
     def _describe(self, dump: Dump) -> SavedProcess:
         """Return the description of a frozen process, and rewrite its images for a restart."""
         about, directory = read_caller(dump.pid), dump.directory
-        inside = Insiders(dump.pid, is_tree=dump.is_tree)
-        pids = inside.pids
+        processes = ProcessSet(dump.pid, is_tree=dump.is_tree)
+        pids = processes.pids
         belongings, *others = map(UsedFiles.read, pids)
-        objects = self._shared_objects.save(inside, directory) if dump.is_tree else Objects()
+        objects = self._shared_objects.save(processes, directory) if dump.is_tree else Objects()
         own = {end.entry for end in objects.ends}
         led = {pid: _list_terminals(pid, directory, own) for pid in pids}
         deleted = deletedfiles.save(pids, directory) if dump.is_tree else ()

@@ -22,7 +22,7 @@ from ssi.node.migration.criu.criu import KERNEL_FILE
 from ssi.node.migration.criu.images import CriuImage, edit
 from ssi.node.migration.criu.rewrite import NAME, REGULAR, SIZE
 from ssi.node.objects.mount import CONTROL, PROC
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 
 _PATH = re.compile(
     rf"(?:(?P<mount>{PROC.path}|{PROC.behind})(?:/(?P<pid>\d+))?|(?P<sys>/sys/fs/cgroup|/sys))"
@@ -75,11 +75,11 @@ def is_portable(path: KernelPath, holder: int, moving: Collection[int], *, to_le
     return path.pid == 1 or (to_leave and bool(origin_of(path.pid)))
 
 
-def can_reopen(pid: int, entry: str, inside: Insiders, *, to_leave: bool) -> bool:
+def can_reopen(pid: int, entry: str, processes: ProcessSet, *, to_leave: bool) -> bool:
     """Return whether CRIU can reopen the file at /proc/PID/ENTRY; may wait for ssid's /proc."""
     link, root = Path(f"/proc/{pid}/{entry}"), f"/proc/{pid}/root"
     path = parse(os.readlink(link))
-    if path is None or not is_portable(path, pid, inside.pids, to_leave=to_leave):
+    if path is None or not is_portable(path, pid, processes.pids, to_leave=to_leave):
         return False
     if path.pid and _is_thread(path.pid):
         return False
@@ -88,14 +88,14 @@ def can_reopen(pid: int, entry: str, inside: Insiders, *, to_leave: bool) -> boo
         return False
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # its process has exited
         status = link.stat()
-        Path(f"{root}{path.locate(inside.pids)}").lstat()
+        Path(f"{root}{path.locate(processes.pids)}").lstat()
         is_mounted_over = status.st_dev != Path(f"{root}{path.mount}").stat().st_dev
         return bool(status.st_mode & stat.S_IROTH) and not is_mounted_over
     return False
 
 
 def find_half_read(
-    frozen: Insiders, earlier: Mapping[int, Collection[tuple[int, str]]]
+    frozen: ProcessSet, earlier: Mapping[int, Collection[tuple[int, str]]]
 ) -> Iterator[str]:
     """Yield the files that frozen processes have just opened and are reading; raises OSError.
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import kernelfiles
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 
 DELETED = " (deleted)"
 """The suffix that /proc adds to an unlinked name."""
@@ -32,13 +32,13 @@ def find_link(pid: int, path: str, inode: int) -> str:
     raise CannotMove(f"its open file {path} now has a name only in another directory")
 
 
-def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
     """Yield a reason for each unlinked file whose remaining names are in other directories."""
     seen = set()
     links = [
-        Path(f"/proc/{pid}/fd/{fd}") for fd, name in inside.opened[pid] if name.endswith(DELETED)
+        Path(f"/proc/{pid}/fd/{fd}") for fd, name in processes.opened[pid] if name.endswith(DELETED)
     ]
-    if DELETED.encode() in inside.read_maps(pid):
+    if DELETED.encode() in processes.read_maps(pid):
         links += Path(f"/proc/{pid}/map_files").iterdir()
     for link in links:
         try:

@@ -31,7 +31,7 @@ from ssi.node.migration.criu.criu import VARIABLE, CannotMove
 from ssi.node.migration.criu.watched import Watched
 from ssi.node.process.files import flocks
 from ssi.node.process.files.descriptors import is_on_root, is_same
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 
 LOCKSPACE = "root"
 """The DLM lock space of the root file system, which mount has created."""
@@ -69,13 +69,13 @@ def list_locks(pid: int) -> list[Lock]:
     return found
 
 
-def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
     """Yield a reason for each lock of a process that cannot migrate."""
-    for fd, path in inside.opened[pid]:
+    for fd, path in processes.opened[pid]:
         if path.startswith("/") and flocks.find_held(pid, fd):
             yield f"the process shares a lock on {path} with processes on its previous node"
     held = list_locks(pid)
-    sharers = inside.find_sharers(pid, {lock.fd for lock in held})
+    sharers = processes.find_sharers(pid, {lock.fd for lock in held})
     for lock in held:
         what = f"the process holds a lock on {lock.path}"
         if lock.kind not in KINDS:

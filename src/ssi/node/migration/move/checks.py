@@ -22,7 +22,7 @@ from ssi.node.migration.move.dependencies import Dependencies
 from ssi.node.migration.move.inspection import Inspection, check_accepted
 from ssi.node.migration.obstacles.obstacles import ListObstacles, ask_about
 from ssi.node.migration.obstacles.remedies import add_remedy
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.table.inquiries import Reply
 from ssi.node.process.wiring import ProcessTable
 
@@ -54,19 +54,19 @@ class MoveChecks:
         return (await ask_about(self._table.remote_calls, request)).obstacles
 
     async def _answer(self, request: CheckMove) -> Reply:
-        inside = Insiders(request.pid, is_tree=request.is_tree)
+        processes = ProcessSet(request.pid, is_tree=request.is_tree)
         self._criu.check_right(request.pid, request.caller)
-        for pid in inside.pids[1:]:
+        for pid in processes.pids[1:]:
             try:
                 with contextlib.suppress(ProcessLookupError):
                     self._criu.check_right(pid, request.caller)
             except CannotMove as error:
                 return Reply(obstacles=[f"its descendant {pid}: {error}"])
-        found = await self.list_refusals(inside, collections.Counter(), whole=request.whole)
+        found = await self.list_refusals(processes, collections.Counter(), whole=request.whole)
         return Reply(obstacles=found)
 
     async def list_refusals(
-        self, inside: Insiders, planned: collections.Counter[int], *, whole: bool = False
+        self, processes: ProcessSet, planned: collections.Counter[int], *, whole: bool = False
     ) -> list[str]:
         """Return why local processes cannot migrate to any node; raises ProcessLookupError.
 
@@ -75,38 +75,40 @@ class MoveChecks:
         """
         try:
             await self._criu.learn_kernel()
-            if found := await self._inspection.list_lasting(inside.first, is_tree=inside.is_tree):
+            if found := await self._inspection.list_lasting(
+                processes.first, is_tree=processes.is_tree
+            ):
                 return found
-            inside = inside.look_again()
-            await self._check_objects(inside)
-            return await self._try_targets(inside, planned, whole=whole)
+            processes = processes.look_again()
+            await self._check_objects(processes)
+            return await self._try_targets(processes, planned, whole=whole)
         except CannotMove as error:
             return [add_remedy(str(error))]
 
-    async def _check_objects(self, inside: Insiders) -> None:
+    async def _check_objects(self, processes: ProcessSet) -> None:
         """Raise CannotMove for the refusals that come after the inspection."""
         dependencies, locks, threads = self._dependencies, [], set[int]()
-        for pid in inside.pids:
+        for pid in processes.pids:
             with contextlib.suppress(OSError):  # the process has exited, or closed a file
                 locks += self._criu.list_locks(pid)
                 threads.update(map(int, os.listdir(f"/proc/{pid}/task")))
         # The migration would freeze these threads, and so take them out of the queues.
         await dependencies.locks.check(locks, threads)
         with contextlib.suppress(OSError):
-            check_accepted(await dependencies.connections.count_unaccepted(inside.pids))
+            check_accepted(await dependencies.connections.count_unaccepted(processes.pids))
         with contextlib.suppress(OSError):
-            await by_own_thread(lambda: descriptors.check_staying(inside))
+            await by_own_thread(lambda: descriptors.check_staying(processes))
 
     async def _try_targets(
-        self, inside: Insiders, planned: collections.Counter[int], *, whole: bool
+        self, processes: ProcessSet, planned: collections.Counter[int], *, whole: bool
     ) -> list[str]:
         """Return the refusal of each other working node, unless one accepts the processes."""
         rpc, bodies = self._rpc, self._table.bodies
-        members = [Leaver(pid, 0, bodies.find(pid), "") for pid in inside.pids]
-        demand = await self._criu.measure(inside.pids)
+        members = [Leaver(pid, 0, bodies.find(pid), "") for pid in processes.pids]
+        demand = await self._criu.measure(processes.pids)
         mode = TransferMode.BY_CRIU
-        if not inside.is_tree:
-            mode = self._criu.choose_mode(inside.first, whole=whole)
+        if not processes.is_tree:
+            mode = self._criu.choose_mode(processes.first, whole=whole)
         instructions, found = tuple(self._criu.list_instructions()), []
         for node in sorted(set(rpc.state.view.workers) - {rpc.node}, key=planned.__getitem__):
             request = messages.CheckArrival(mode, demand, instructions, len(members), planned[node])

@@ -15,7 +15,7 @@ from ssi.node.base.smallfiles import read_line
 from ssi.node.migration.move.dumps import Dump, Dumps
 from ssi.node.migration.move.protocol import Course
 from ssi.node.migration.move.stages import Progress
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.ghost import GhostKind
 from ssi.node.process.lifecycle.table import Cell
@@ -107,7 +107,7 @@ class Departure(Progress):
     takes_place: bool = False
     """Whether the target gives up a child proxy, so that the parent sees a failure as an exit."""
     is_tree: bool = False
-    inside: Insiders | None = None
+    processes: ProcessSet | None = None
     """The inspection of the frozen members."""
     opened: Mapping[int, Collection[tuple[int, str]]] = dataclasses.field(default_factory=dict)
     """The members' descriptors before the freeze."""

@@ -235,9 +235,9 @@ class Departures:
 
     async def _on_frozen(self, departure: Departure, request: messages.Move) -> None:
         """Settle the members, as a process tree may have grown or shrunk, and inspect them."""
-        departure.inside = inside = self._criu.look_at(request.pid, is_tree=request.is_tree)
+        departure.processes = processes = self._criu.look_at(request.pid, is_tree=request.is_tree)
         if request.is_tree and not departure.dump.is_decided:
-            for pid in inside.pids[1:]:
+            for pid in processes.pids[1:]:
                 phases = self._locator.transit_of(pid)
                 if phases & ~Transit.LEAVING or (phases and pid not in departure.pids):
                     raise Changed(f"its descendant {pid} is being migrated", number=errno.EALREADY)
@@ -247,10 +247,10 @@ class Departures:
                     raise CannotMove(
                         f"its descendant {pid}: {error}", number=error.number
                     ) from None
-            departure.members = [departure.first, *map(self._make_member, inside.pids[1:])]
-            self._locator.begin_departure(request.once, inside.pids)
-            await self._locator.notify_freeze(departure.move, inside.pids)
-        await self._inspection.check_frozen(departure, inside)
+            departure.members = [departure.first, *map(self._make_member, processes.pids[1:])]
+            self._locator.begin_departure(request.once, processes.pids)
+            await self._locator.notify_freeze(departure.move, processes.pids)
+        await self._inspection.check_frozen(departure, processes)
 
     def _make_member(self, pid: int) -> Leaver:
         start_time = self._kernel.find_start(pid)

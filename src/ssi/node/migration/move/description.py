@@ -36,11 +36,11 @@ class Describer:
 
     async def prepare(self, departure: Departure) -> list[Spec]:
         """Plan the ghosts that stay here, and rewrite the images for the target."""
-        inside, directory, members = departure.inside, departure.directory, departure.members
-        assert inside
-        move, sessions = Sorting(inside, directory, departure.bodies), set()
+        processes, directory, members = departure.processes, departure.directory, departure.members
+        assert processes
+        move, sessions = Sorting(processes, directory, departure.bodies), set()
         if departure.is_tree:
-            objects = await asyncio.to_thread(self._shared_objects.save, inside, directory)
+            objects = await asyncio.to_thread(self._shared_objects.save, processes, directory)
             move.entries.update(end.entry for end in objects.ends)
             sessions = {terminal.session for terminal in objects.ptys}
         found = [await self._files.sort(one.pid, move, one.keeper, one.shared) for one in members]

@@ -37,8 +37,8 @@ from ssi.node.objects.unix.peers import ask_unix
 from ssi.node.process.files import flocks, positions
 from ssi.node.process.files.descriptors import describe_one, flags_of, is_same, list_open
 from ssi.node.process.files.device import PATH, Device, duplicated, duplicated_socket
-from ssi.node.process.files.insiders import Insiders
 from ssi.node.process.files.pipes import read_pipe
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle.body import Body, BodyPhase
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.local.jobcontrol import list_people
@@ -72,7 +72,7 @@ class Sorted:
 class Sorting:
     """The state that a migration's processes share while their descriptors are classified."""
 
-    inside: Insiders
+    processes: ProcessSet
     directory: Path
     bodies: Collection[Cell[Body]]
     entries: set[int] = dataclasses.field(default_factory=set)
@@ -128,7 +128,7 @@ class Files:
         owner = Message()
         if handle := flocks.find_locker(pid, fd):
             owner = self._find_owner(handle, move, found)
-        elif not await asyncio.to_thread(_has_sharer, pid, fd, move.inside):
+        elif not await asyncio.to_thread(_has_sharer, pid, fd, move.processes):
             owner = {"ghost": ""}
         if not owner and any(lock.fd == fd for lock in list_locks(pid)):
             reason = f"the process holds a lock on {one.path}, which other processes also have open"
@@ -212,13 +212,13 @@ def _check_kept(kept: Collection[int]) -> None:
         raise CannotMove(reason, number=errno.EBUSY)
 
 
-def check_staying(inside: Insiders) -> None:
+def check_staying(processes: ProcessSet) -> None:
     """Raise CannotMove if `Files.sort` would keep too many descriptors here; raises OSError."""
     seen: set[tuple[str, int]] = set()
-    for pid, opened in inside.opened.items():
+    for pid, opened in processes.opened.items():
         if _fits([fd for fd, _ in opened]):
             continue
-        shared, kept = find_shared(pid, inside), []
+        shared, kept = find_shared(pid, processes), []
         for fd, name in opened:
             is_fifo = name.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo()
             # Duplicates of a descriptor stay once.
@@ -254,11 +254,11 @@ def _list_remote(pids: Collection[int]) -> list[tuple[int, int, int]]:
     return found
 
 
-def _has_sharer(pid: int, fd: int, inside: Insiders) -> bool:
-    return any(is_same(pid, fd, *other) for other in inside.find_sharers(pid, [fd])[fd])
+def _has_sharer(pid: int, fd: int, processes: ProcessSet) -> bool:
+    return any(is_same(pid, fd, *other) for other in processes.find_sharers(pid, [fd])[fd])
 
 
-def find_shared(pid: int, inside: Insiders) -> set[int]:
+def find_shared(pid: int, processes: ProcessSet) -> set[int]:
     """Return the descriptors of a frozen process whose state outsiders can change.
 
     These are shared pipes, sockets whose peer an outsider has, and files with a shared offset.
@@ -266,18 +266,18 @@ def find_shared(pid: int, inside: Insiders) -> set[int]:
     pipes: dict[str, list[int]] = {}
     inodes: dict[int, int] = {}
     files = []
-    for fd, name in inside.opened[pid]:
+    for fd, name in processes.opened[pid]:
         status = Path(f"/proc/{pid}/fd/{fd}").stat()
         if name.startswith("pipe:"):
             pipes.setdefault(name, []).append(fd)
-        elif name.startswith("socket:") and not syslog.is_client(status.st_ino, inside):
+        elif name.startswith("socket:") and not syslog.is_client(status.st_ino, processes):
             inodes[fd] = status.st_ino
         elif stat.S_ISREG(status.st_mode):
             files.append(fd)
-    sharers = inside.find_sharers(pid, [*files, *(fds[0] for fds in pipes.values())])
-    found = set(_find_halves(inodes, inside.sockets))
+    sharers = processes.find_sharers(pid, [*files, *(fds[0] for fds in pipes.values())])
+    found = set(_find_halves(inodes, processes.sockets))
     for name, fds in pipes.items():
-        if sharers[fds[0]] or _has_foreign_end(inside.holders[name]):
+        if sharers[fds[0]] or _has_foreign_end(processes.holders[name]):
             found.update(fds)
     for fd in files:
         if any(is_same(pid, fd, *other) for other in sharers[fd]) or positions.find_of(pid, fd):
@@ -291,7 +291,7 @@ def find_changes(pid: int) -> list[str]:
     with contextlib.suppress(OSError):  # the migration itself refuses an exited process
         if not features.PIPES:
             found = dict.fromkeys(
-                find_shared(pid, Insiders(pid)),
+                find_shared(pid, ProcessSet(pid)),
                 "shared with another process, and this kernel lacks the feature 'pipes'",
             )
         opened = list_open(pid)

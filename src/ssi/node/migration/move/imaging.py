@@ -26,7 +26,7 @@ from ssi.node.migration.memory import capacity, demand, pagers, transfer
 from ssi.node.migration.move import descriptors, limits
 from ssi.node.migration.move.messages import Arrive
 from ssi.node.migration.obstacles import obstacles, threads, unsupported
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 
 logger = logging.getLogger(__name__)
 
@@ -45,7 +45,7 @@ class Criu:
     check_right = staticmethod(obstacles.check_right)
     find_lost = staticmethod(obstacles.find_lost)
     has_lost_first = staticmethod(threads.has_lost_first)
-    look_at = staticmethod(Insiders)
+    look_at = staticmethod(ProcessSet)
     find_shared = staticmethod(descriptors.find_shared)
     find_half_read = staticmethod(kernelfiles.find_half_read)
     list_locks = staticmethod(locks.list_locks)

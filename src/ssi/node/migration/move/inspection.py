@@ -19,7 +19,7 @@ from ssi.node.migration.obstacles.obstacles import (
     LOOKS,
 )
 from ssi.node.migration.tree import shape
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle.body import on_freeze
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.relatives.children import Relatives
@@ -102,7 +102,7 @@ class Inspection:
                 lasting &= set(found)
         return found if lasting else []
 
-    async def check_frozen(self, departure: Departure, inside: Insiders) -> None:
+    async def check_frozen(self, departure: Departure, processes: ProcessSet) -> None:
         """Check the frozen processes, and hold their packets back; raises CannotMove.
 
         The process ran after the first inspection. A frozen process shares nothing new, so CRIU
@@ -113,7 +113,7 @@ class Inspection:
             for body in departure.bodies:
                 self._locator.bodies.apply(body, on_freeze)
             self._check_relatives(departure)
-        await self._check_members(departure, inside)
+        await self._check_members(departure, processes)
 
     def _check_relatives(self, departure: Departure) -> None:
         """Raise CannotMove if the parent is arriving, or a descendant cannot migrate."""
@@ -131,21 +131,21 @@ class Inspection:
                 )
                 raise CannotMove(f"its descendant {body.now.pid} {reason}")
 
-    async def _check_members(self, departure: Departure, inside: Insiders) -> None:
+    async def _check_members(self, departure: Departure, processes: ProcessSet) -> None:
         inspect = functools.partial(self._obstacles.find_among, tracer=departure.dump.criu.pid)
-        found = await inspect(inside)
+        found = await inspect(processes)
         if found and not departure.is_tree:
-            await self._wait_executed(inside.first)
-            departure.inside = inside = inside.look_again()
-            found = await inspect(inside)
+            await self._wait_executed(processes.first)
+            departure.processes = processes = processes.look_again()
+            found = await inspect(processes)
         if found:
             raise Changed("; ".join(found), number=errno.EBUSY)
 
         def find_shared() -> None:
-            for reason in self._criu.find_half_read(inside, departure.opened):
+            for reason in self._criu.find_half_read(processes, departure.opened):
                 raise Changed(reason, number=errno.EAGAIN)
             for member in departure.members:
-                member.shared = self._criu.find_shared(member.pid, inside)
+                member.shared = self._criu.find_shared(member.pid, processes)
 
         await asyncio.to_thread(find_shared)
         # Nothing would release the packets of a migration that has ended during the inspection.

@@ -24,16 +24,16 @@ from collections.abc import Iterator
 from ssi.node.base.smallfiles import is_readable, read_record
 from ssi.node.objects.unix.peers import ask_unix
 from ssi.node.process.files.device import duplicated_socket
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 
 _SO_SNDBUFFORCE = 32
 _SO_PEEK_OFF = 42
 _SIZE_ONLY = socket.MSG_PEEK | socket.MSG_TRUNC | socket.MSG_DONTWAIT
 
 
-def find_obstacles(pid: int, inside: Insiders, *, is_frozen: bool) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet, *, is_frozen: bool) -> Iterator[str]:
     """Yield each socket of a process that may have an empty message; raises OSError."""
-    fds = {inode: fd for inode, (holder, fd) in inside.sockets.items() if holder == pid}
+    fds = {inode: fd for inode, (holder, fd) in processes.sockets.items() if holder == pid}
     for inode, fd in fds.items():
         protocol = os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname")
         if protocol.rstrip(b"\0") != b"UNIX":
@@ -41,9 +41,9 @@ def find_obstacles(pid: int, inside: Insiders, *, is_frozen: bool) -> Iterator[s
         own = ask_unix(inode)
         if own.name and own.kind == socket.SOCK_DGRAM and _is_readable(pid, fd):
             yield f"descriptor {fd} is the Unix socket {own.name}, which has unread datagrams"
-        if own.peer not in inside.sockets:
+        if own.peer not in processes.sockets:
             continue
-        other, theirs = peer = inside.sockets[own.peer]
+        other, theirs = peer = processes.sockets[own.peer]
         is_shown = "empty_message" in read_record(f"/proc/{other}/fdinfo/{theirs}")
         if is_shown or (is_frozen and _has_sent_empty(pid, fd, peer)):
             whose = "" if other == pid else f" of process {other}"

@@ -54,7 +54,7 @@ from ssi.node.process.calls.pidfds import find_watchers
 from ssi.node.process.calls.remote import RemoteCalls
 from ssi.node.process.files.descriptors import SHARED_MEMORY, is_on_root, list_open
 from ssi.node.process.files.device import duplicated_socket
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.local.confinement import Usual, find_confinements, find_usual
 from ssi.node.process.local.jobcontrol import parent_of
@@ -121,23 +121,23 @@ class Obstacles:
 
     async def find(self, pid: int, *, is_tree: bool = False) -> list[str]:
         """Return why a local process or its process tree cannot migrate."""
-        return await self.find_among(Insiders(pid, is_tree=is_tree))
+        return await self.find_among(ProcessSet(pid, is_tree=is_tree))
 
     async def find_among(
-        self, inside: Insiders, *, to_leave: bool = True, tracer: int = 0
+        self, processes: ProcessSet, *, to_leave: bool = True, tracer: int = 0
     ) -> list[str]:
         """Return why local processes cannot migrate; raises ProcessLookupError, or CannotMove.
 
         `to_leave` is false for processes that are only to be saved. `tracer` is the CRIU that has
         frozen them.
         """
-        pid = inside.first
-        if inside.is_tree and (absent := list(shape.find_absent(pid, self._locator))):
+        pid = processes.first
+        if processes.is_tree and (absent := list(shape.find_absent(pid, self._locator))):
             return [self._complete(one, to_leave=to_leave) for one in absent[:MOST]]
         reasons: dict[int, list[str]] = {}
         to_inspect = []
-        for member in inside.pids:
-            with _unless_ended(member, inside):
+        for member in processes.pids:
+            with _unless_ended(member, processes):
                 pinned = list(self._find_pins(member)) if to_leave else []
                 of_threads = [] if tracer else await threads.find_obstacles(member)
                 reasons[member] = pinned + of_threads
@@ -146,8 +146,8 @@ class Obstacles:
         def inspect_all() -> None:
             usual = find_usual(self._locator.parent_proxies.visitors, tracer)
             for member in to_inspect:
-                with _unless_ended(member, inside):
-                    reasons[member] += self._inspect(member, inside, usual, to_leave=to_leave)
+                with _unless_ended(member, processes):
+                    reasons[member] += self._inspect(member, processes, usual, to_leave=to_leave)
 
         await _run_unless_blocked(inspect_all)
         found = [
@@ -172,17 +172,19 @@ class Obstacles:
         if body is None and pid >= RANGE and (lost := find_lost(pid)):
             yield f"the process has dropped {lost}, so it could not return to its home node"
 
-    def _inspect(self, pid: int, inside: Insiders, usual: Usual, *, to_leave: bool) -> list[str]:
+    def _inspect(
+        self, pid: int, processes: ProcessSet, usual: Usual, *, to_leave: bool
+    ) -> list[str]:
         if pid < RANGE or has_flag(pid, _PF_KTHREAD):
             return [
                 f"the process is a kernel thread or a system process of node{self._locator.node}"
             ]
         if not to_leave:
-            return list_obstacles(pid, usual, inside=inside, to_leave=False)
-        return list_obstacles(pid, usual, self._find_ties, inside=inside)
+            return list_obstacles(pid, usual, processes=processes, to_leave=False)
+        return list_obstacles(pid, usual, self._find_ties, processes=processes)
 
-    def _find_ties(self, pid: int, inside: Insiders) -> list[str]:
-        found = list(self._connections.find_obstacles(pid, inside))
+    def _find_ties(self, pid: int, processes: ProcessSet) -> list[str]:
+        found = list(self._connections.find_obstacles(pid, processes))
         for fd, target in () if features.FIFOS else list_open(pid):
             if target.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo():
                 found.append(
@@ -192,15 +194,15 @@ class Obstacles:
             # A parent keeps a child proxy, which exits only with the process.
             found += (
                 f"process {other} has a pidfd that could report the migration as an exit"
-                for other in find_watchers(pid, inside)
+                for other in find_watchers(pid, processes)
                 if other != parent_of(pid) and not _is_pager(other)
             )
         return found
 
 
-def _unless_ended(member: int, inside: Insiders) -> contextlib.suppress:
+def _unless_ended(member: int, processes: ProcessSet) -> contextlib.suppress:
     """Skip the rest of a block for a descendant that has exited."""
-    return contextlib.suppress(*(() if member == inside.first else (ProcessLookupError,)))
+    return contextlib.suppress(*(() if member == processes.first else (ProcessLookupError,)))
 
 
 def _is_pager(pid: int) -> bool:
@@ -266,17 +268,17 @@ def find_lost(pid: int) -> str:
 def list_obstacles(
     pid: int,
     usual: Usual,
-    find_more: Callable[[int, Insiders], Iterable[str]] = lambda *_: (),
+    find_more: Callable[[int, ProcessSet], Iterable[str]] = lambda *_: (),
     *,
-    inside: Insiders | None = None,
+    processes: ProcessSet | None = None,
     to_leave: bool = True,
 ) -> list[str]:
     """Return why local process `pid` cannot migrate; raises ProcessLookupError."""
-    inside, change = inside or Insiders(pid), None
+    processes, change = processes or ProcessSet(pid), None
     found: list[str] = []
     for left in reversed(range(MAX_INSPECTIONS)):
         found, change = [], None
-        for find in _list_finders(pid, usual, inside, find_more, to_leave=to_leave):
+        for find in _list_finders(pid, usual, processes, find_more, to_leave=to_leave):
             try:
                 found += find()
             except OSError as error:
@@ -287,8 +289,8 @@ def list_obstacles(
                     break
         if not change:
             break
-        inside = inside.look_again()
-        if is_ending(pid) or pid not in inside.pids:
+        processes = processes.look_again()
+        if is_ending(pid) or pid not in processes.pids:
             raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from change
     # A busy server may close a connection during each pass. The check after the freeze decides.
     if change and usual.tracer:
@@ -299,8 +301,8 @@ def list_obstacles(
 def _list_finders(
     pid: int,
     usual: Usual,
-    inside: Insiders,
-    find_more: Callable[[int, Insiders], Iterable[str]],
+    processes: ProcessSet,
+    find_more: Callable[[int, ProcessSet], Iterable[str]],
     *,
     to_leave: bool,
 ) -> Iterator[Callable[[], Iterable[str]]]:
@@ -308,17 +310,17 @@ def _list_finders(
     yield partial(find_confinements, pid, usual)
     yield partial(_find_states, pid, usual)
     if _has_usual_paths(pid, usual):
-        yield partial(_find_directory, pid, inside, to_leave=to_leave)
-        yield partial(_find_descriptors, pid, inside, to_leave=to_leave)
-        yield partial(_find_mappings, pid, inside)
-        yield partial(links.find_obstacles, pid, inside)
-    yield partial(unsupported.find_obstacles, pid, inside)
-    yield partial(sharing.find_obstacles, pid, inside)
-    yield partial(datagrams.find_obstacles, pid, inside, is_frozen=bool(usual.tracer))
-    if inside.is_tree:
+        yield partial(_find_directory, pid, processes, to_leave=to_leave)
+        yield partial(_find_descriptors, pid, processes, to_leave=to_leave)
+        yield partial(_find_mappings, pid, processes)
+        yield partial(links.find_obstacles, pid, processes)
+    yield partial(unsupported.find_obstacles, pid, processes)
+    yield partial(sharing.find_obstacles, pid, processes)
+    yield partial(datagrams.find_obstacles, pid, processes, is_frozen=bool(usual.tracer))
+    if processes.is_tree:
         for module in shape, terminals, servers:
-            yield partial(module.find_obstacles, pid, inside)
-    yield partial(find_more, pid, inside)
+            yield partial(module.find_obstacles, pid, processes)
+    yield partial(find_more, pid, processes)
 
 
 def _has_usual_paths(pid: int, usual: Usual) -> bool:
@@ -337,10 +339,10 @@ def _root_of(pid: int) -> str:
     return os.readlink(f"/proc/{pid}/root")
 
 
-def _find_directory(pid: int, inside: Insiders, *, to_leave: bool) -> Iterator[str]:
+def _find_directory(pid: int, processes: ProcessSet, *, to_leave: bool) -> Iterator[str]:
     directory = Path(f"/proc/{pid}/cwd")
     if kernelfiles.parse(name := os.readlink(directory)):
-        if not kernelfiles.can_reopen(pid, "cwd", inside, to_leave=to_leave):
+        if not kernelfiles.can_reopen(pid, "cwd", processes, to_leave=to_leave):
             yield f"its working directory is local to this node: {name}"
         return
     status = directory.stat()
@@ -428,34 +430,38 @@ def _find_traced(pid: int) -> Iterator[int]:
                 yield other
 
 
-def _find_descriptors(pid: int, inside: Insiders, *, to_leave: bool) -> Iterator[str]:
-    targets, own = dict(inside.opened[pid]), inside.sockets
+def _find_descriptors(pid: int, processes: ProcessSet, *, to_leave: bool) -> Iterator[str]:
+    targets, own = dict(processes.opened[pid]), processes.sockets
     ends: dict[int, UnixSocketInfo] = {}
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
             if kernelfiles.parse(target):
-                if not kernelfiles.can_reopen(pid, f"fd/{fd}", inside, to_leave=to_leave):
+                if not kernelfiles.can_reopen(pid, f"fd/{fd}", processes, to_leave=to_leave):
                     yield f"descriptor {fd} is local to this node: {target}"
-            elif what := _describe(Path(f"/proc/{pid}/fd/{fd}"), target, inside, to_leave=to_leave):
+            elif what := _describe(
+                Path(f"/proc/{pid}/fd/{fd}"), target, processes, to_leave=to_leave
+            ):
                 yield f"descriptor {fd} is {what}"
             elif to_leave and target.startswith("socket:"):
                 ends[fd] = ask_unix(_number(target))
     connected = {
         fd: end
         for fd, end in ends.items()
-        if (end.peer or end.is_half(own)) and not syslog.is_client(_number(targets[fd]), inside)
+        if (end.peer or end.is_half(own)) and not syslog.is_client(_number(targets[fd]), processes)
     }
-    yield from _find_in_pairs(pid, connected, inside)
-    yield from locks.find_obstacles(pid, inside)
+    yield from _find_in_pairs(pid, connected, processes)
+    yield from locks.find_obstacles(pid, processes)
 
 
 def _number(target: str) -> int:
     return int(target.partition("[")[2].rstrip("]"))
 
 
-def _find_in_pairs(pid: int, ends: Mapping[int, UnixSocketInfo], inside: Insiders) -> Iterator[str]:
+def _find_in_pairs(
+    pid: int, ends: Mapping[int, UnixSocketInfo], processes: ProcessSet
+) -> Iterator[str]:
     """Yield the reasons why these ends of socket pairs, given by descriptor, cannot migrate."""
-    for fd, others in inside.find_sharers(pid, ends).items():
+    for fd, others in processes.find_sharers(pid, ends).items():
         # The socket's data would go to the moved process, even if another process waits to read.
         if users := sorted({other for other, _ in others}):
             more = f" and {len(users) - 1} more also have" if len(users) > 1 else " also has"
@@ -464,7 +470,7 @@ def _find_in_pairs(pid: int, ends: Mapping[int, UnixSocketInfo], inside: Insider
                 "`--tree` on a common ancestor)"
             )
     for fd, end in ends.items():
-        if not end.is_half(inside.sockets):
+        if not end.is_half(processes.sockets):
             continue
         if not _SENT_NONE.search(read_record(f"/proc/{pid}/fdinfo/{fd}")):
             yield (
@@ -477,15 +483,15 @@ def _find_in_pairs(pid: int, ends: Mapping[int, UnixSocketInfo], inside: Insider
             yield f"descriptor {fd} is a Unix socket that receives credentials (SO_PASSCRED)"
 
 
-def _describe(path: Path, target: str, inside: Insiders, *, to_leave: bool) -> str:
+def _describe(path: Path, target: str, processes: ProcessSet, *, to_leave: bool) -> str:
     if target.startswith("socket:"):
-        return sockets.find_obstacle(path, _number(target), inside, to_leave=to_leave)
+        return sockets.find_obstacle(path, _number(target), processes, to_leave=to_leave)
     if target.startswith(("anon_inode:", "pidfd:")):
         kind = target.removeprefix("anon_inode:").strip("[]").partition(":")[0]
         return "" if kind in KNOWN else f"of an unsupported type: {kind}"
     # Skip ssid's own files: a process that reads its own cantmove has that file open, and would
     # read nothing.
-    if target.startswith(("pipe:", OURS)) or (inside.is_tree and target in terminals.MASTERS):
+    if target.startswith(("pipe:", OURS)) or (processes.is_tree and target in terminals.MASTERS):
         return ""
     status = path.stat()
     is_device = stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode)
@@ -503,17 +509,17 @@ def _describe_device(target: str, status: os.stat_result) -> str:
     return "" if DEVICES.fullmatch(target) else f"the device {target}"
 
 
-def _find_mappings(pid: int, inside: Insiders) -> Iterator[str]:
+def _find_mappings(pid: int, processes: ProcessSet) -> Iterator[str]:
     seen = set()
-    for line in os.fsdecode(inside.read_maps(pid)).splitlines():
+    for line in os.fsdecode(processes.read_maps(pid)).splitlines():
         found = _LINE.fullmatch(line)
-        if found is None or found[2] in seen or (found[1], found[2]) in inside.on_root:
+        if found is None or found[2] in seen or (found[1], found[2]) in processes.on_root:
             continue
         seen.add(path := found[2])
         if _SYSV.match(path):
             yield "the process has System V shared memory attached"
         elif _is_mapped_from_root(found[1], path):
-            inside.on_root.add((found[1], path))
+            processes.on_root.add((found[1], path))
         elif not path.startswith(("/dev/zero", "/memfd:")):
             yield f"the process has mapped a file that is local to this node: {path}"
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from ssi.node.base.smallfiles import read_bytes
 from ssi.node.base.surviving import surviving
 from ssi.node.process.files.descriptors import KCMP_FILE, OpenFiles, compare, list_open, list_others
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.local.jobcontrol import parent_of
 
 SETTLE_S = 0.1
@@ -47,15 +47,15 @@ _TABLES = {
 }
 
 
-def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
     """Yield each object that local process `pid` shares, and the other processes."""
-    first = {other for _, other in _inspect(pid, inside)}
+    first = {other for _, other in _inspect(pid, processes)}
     if not first:
         return
     # Look again shortly, because a child that immediately calls exec stops sharing.
     time.sleep(SETTLE_S)
     users: dict[str, set[int]] = {}
-    for words, other in _inspect(pid, inside.look_again()):
+    for words, other in _inspect(pid, processes.look_again()):
         if other in first or _is_stranger(other, pid):
             users.setdefault(words, set()).add(other)
     for words, others in users.items():
@@ -79,13 +79,13 @@ def _is_stranger(other: int, pid: int) -> bool:
     return parent_of(other) not in {0, pid}
 
 
-def _inspect(pid: int, inside: Insiders) -> Iterator[tuple[str, int]]:
+def _inspect(pid: int, processes: ProcessSet) -> Iterator[tuple[str, int]]:
     """Yield each shared object in words, with a process that has the object too."""
-    own = inside.opened.get(pid, [])
+    own = processes.opened.get(pid, [])
     counters = {fd: _kind_of(name) for fd, name in own if _kind_of(name) in COUNTERS}
     ordered = OpenFiles(pid, counters)
-    memory = dict(_list_memory(pid, inside))
-    for other in inside.outsiders if inside.is_tree else list_others(pid):
+    memory = dict(_list_memory(pid, processes))
+    for other in processes.outsiders if processes.is_tree else list_others(pid):
         same = next((kind for kind in _TABLES if compare(pid, other, kind) == 0), None)
         if same:
             yield _TABLES[same], other
@@ -108,16 +108,16 @@ def _kind_of(name: str) -> str:
     return name.removeprefix("anon_inode:").strip("[]")
 
 
-def _list_memory(pid: int, inside: Insiders) -> Iterator[tuple[bytes, str]]:
+def _list_memory(pid: int, processes: ProcessSet) -> Iterator[tuple[bytes, str]]:
     """Yield each shared memory's device and inode as in /proc/PID/maps, and a description.
 
     A GFS2 file is the same on all nodes, with or without a name (files/unlinked.py).
     """
-    for key, name in _MAPPING.findall(inside.read_maps(pid)):
+    for key, name in _MAPPING.findall(processes.read_maps(pid)):
         path = os.fsdecode(name)
         if _is_memory(path):
             yield key, _describe(path)
-    for fd, name in inside.opened.get(pid, ()):
+    for fd, name in processes.opened.get(pid, ()):
         if _is_memory(name) and (key := _key_of(pid, fd)):
             yield key, _describe(name)
 

@@ -17,7 +17,7 @@ from ssi.node.migration.tree import syslog
 from ssi.node.objects.unix.bound import TCP_LISTEN
 from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix, find_clients
 from ssi.node.process.files.descriptors import list_open
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 
 NETWORK = Path("/proc/net")
 """The tables of ssid's network namespace, which the user environment shares."""
@@ -25,7 +25,7 @@ NETWORK = Path("/proc/net")
 _TABLES = {"TCP": "tcp", "TCPv6": "tcp6", "UDP": "udp", "UDPv6": "udp6"}
 
 
-def find_obstacle(path: Path, inode: int, inside: Insiders, *, to_leave: bool) -> str:
+def find_obstacle(path: Path, inode: int, processes: ProcessSet, *, to_leave: bool) -> str:
     """Return why the socket with `inode` at `path` cannot migrate, or "".
 
     `to_leave` is false for a checkpoint. Raises OSError.
@@ -35,7 +35,9 @@ def find_obstacle(path: Path, inode: int, inside: Insiders, *, to_leave: bool) -
         # ssi.node.objects.connections checks these sockets for a migration.
         return "" if to_leave else _describe_inet(protocol, inode)
     if protocol.startswith("UNIX"):
-        return _describe_unix(inode, inside, to_leave=to_leave) or _describe_file(inode, inside)
+        return _describe_unix(inode, processes, to_leave=to_leave) or _describe_file(
+            inode, processes
+        )
     return f"a {protocol.lower()} socket"
 
 
@@ -54,24 +56,24 @@ def _describe_inet(protocol: str, inode: int) -> str:
     return ""  # neither bound nor connected
 
 
-def _describe_unix(inode: int, inside: Insiders, *, to_leave: bool) -> str:
-    socket_, own = ask_unix(inode), inside.sockets
+def _describe_unix(inode: int, processes: ProcessSet, *, to_leave: bool) -> str:
+    socket_, own = ask_unix(inode), processes.sockets
     if socket_.state == TCP_LISTEN:
-        return "" if inside.is_tree else "a listening Unix socket (try `--tree`)"
+        return "" if processes.is_tree else "a listening Unix socket (try `--tree`)"
     is_server = socket_.name and socket_.kind == socket.SOCK_DGRAM
     if to_leave and is_server and (clients := find_clients(inode) - set(own)):
         return f"the Unix socket {socket_.name}, to which {name_owner(clients)} is connected"
-    if not socket_.is_half(own) or syslog.is_client(inode, inside):
+    if not socket_.is_half(own) or syslog.is_client(inode, processes):
         return ""
-    return _describe_half(socket_, inside, to_leave=to_leave)
+    return _describe_half(socket_, processes, to_leave=to_leave)
 
 
-def _describe_file(inode: int, inside: Insiders) -> str:
+def _describe_file(inode: int, processes: ProcessSet) -> str:
     """Except in a tree, CRIU recreates a socket's file as root, wherever its name then points."""
-    name = "" if inside.is_tree else ask_unix(inode).name
+    name = "" if processes.is_tree else ask_unix(inode).name
     if not name or name.startswith("@"):
         return ""
-    process = read_caller(inside.first)
+    process = read_caller(processes.first)
     if any(process.uids):
         return (
             f"a Unix socket bound to the file {name}, and the process does not run as root (try "
@@ -85,9 +87,9 @@ def _describe_file(inode: int, inside: Insiders) -> str:
     return ""
 
 
-def _describe_half(socket_: UnixSocketInfo, inside: Insiders, *, to_leave: bool) -> str:
+def _describe_half(socket_: UnixSocketInfo, processes: ProcessSet, *, to_leave: bool) -> str:
     name = socket_.name or ask_unix(socket_.peer).name
-    if inside.is_tree and socket_.peer and (name or not to_leave):
+    if processes.is_tree and socket_.peer and (name or not to_leave):
         what = f"the Unix socket {name}" if name else "a Unix socket"
         return f"{what}, connected to {name_owner([socket_.peer])}"
     if not to_leave:

@@ -21,7 +21,7 @@ from ssi.node.base.smallfiles import closing_fd, read_text
 from ssi.node.migration.obstacles import socketoptions
 from ssi.node.process.files.descriptors import OpenFiles, compare, flags_of
 from ssi.node.process.files.device import duplicated
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.userland.root import SYSROOT
 from ssi.node.userland.rootfiles import open_handle
 
@@ -42,9 +42,9 @@ _END = re.compile(r"^[0-9a-f]+-([0-9a-f]+) ", re.MULTILINE)
 _KERNELS = 1 << 47
 
 
-def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
     """Yield each unsupported state of a local process; raises FileNotFoundError."""
-    targets = dict(inside.opened[pid])
+    targets = dict(processes.opened[pid])
     ordered = OpenFiles(pid, targets)
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
@@ -58,8 +58,8 @@ def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
                 yield f"descriptor {fd} is a pipe in packet mode (O_DIRECT)"
             elif target.startswith("/") and _is_path_of_stream(pid, fd):
                 yield f"descriptor {fd} is a FIFO or a socket file that was opened with O_PATH"
-    yield from _find_in_flight(pid, targets, inside)
-    if _has_guarded_pages(pid, inside):
+    yield from _find_in_flight(pid, targets, processes)
+    if _has_guarded_pages(pid, processes):
         yield "the process has guard pages (MADV_GUARD_INSTALL)"
 
 
@@ -124,7 +124,7 @@ def _find_in_epoll(pid: int, fd: int, ordered: OpenFiles) -> Iterator[str]:
             )
 
 
-def _find_in_flight(pid: int, targets: Mapping[int, str], inside: Insiders) -> Iterator[str]:
+def _find_in_flight(pid: int, targets: Mapping[int, str], processes: ProcessSet) -> Iterator[str]:
     """Yield a reason for each pipe with an end that is in transit in a socket."""
     sockets = [fd for fd, target in targets.items() if target.startswith("socket:")]
     if not any(_IN_FLIGHT.search(_read_info(pid, fd)) for fd in sockets):
@@ -134,7 +134,7 @@ def _find_in_flight(pid: int, targets: Mapping[int, str], inside: Insiders) -> I
         if target.startswith("pipe:"):
             ends.setdefault(target, {})[flags_of(pid, fd) & os.O_ACCMODE] = fd
     alone = [fd for found in ends.values() if len(found) == 1 for fd in found.values()]
-    for fd, others in inside.find_sharers(pid, alone).items():
+    for fd, others in processes.find_sharers(pid, alone).items():
         if not others:
             yield (
                 f"descriptor {fd} is a pipe whose other end was sent through a socket and has not "
@@ -142,9 +142,9 @@ def _find_in_flight(pid: int, targets: Mapping[int, str], inside: Insiders) -> I
             )
 
 
-def _has_guarded_pages(pid: int, inside: Insiders) -> bool:
+def _has_guarded_pages(pid: int, processes: ProcessSet) -> bool:
     region = ctypes.create_string_buffer(_REGION)
-    ends = (int(end, 16) for end in _END.findall(os.fsdecode(inside.read_maps(pid))))
+    ends = (int(end, 16) for end in _END.findall(os.fsdecode(processes.read_maps(pid))))
     top = max((end for end in ends if end < _KERNELS), default=0)
     if not top:
         raise ProcessLookupError(errno.ESRCH, f"process {pid} is ending")

@@ -22,7 +22,7 @@ from ssi.node.base.libc import syscall
 from ssi.node.base.smallfiles import closing_fd, is_readable, on_failure
 from ssi.node.process.files import flocks
 from ssi.node.process.files.descriptors import is_on_root
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.userland.rootfiles import identify, read_name
 
 _SYS_TEE = 276  # x86-64
@@ -45,11 +45,11 @@ def _find_name(link: str) -> str:
     return read_name(struct.pack("=II32s", int(kind), len(digits) // 8, bytes.fromhex(digits)))
 
 
-def list_private(inside: Insiders, foreign: Collection[str]) -> Iterator[str]:
+def list_private(processes: ProcessSet, foreign: Collection[str]) -> Iterator[str]:
     """Yield the paths of the tree's own FIFOs; other nodes use the FIFOs named in `foreign`."""
-    for path, ((pid, fd), *_) in inside.holders.items():
+    for path, ((pid, fd), *_) in processes.holders.items():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the tree is running
-            is_private = _is_local(path, pid, fd) and path not in inside.outside
+            is_private = _is_local(path, pid, fd) and path not in processes.outside
             if is_private and _find_name(f"/proc/{pid}/fd/{fd}") not in foreign:
                 yield path
 
@@ -63,9 +63,9 @@ def _is_local(path: str, pid: int, fd: int) -> bool:
     return is_fifo and is_on_root(path, status) and not flocks.find_locker(pid, fd)
 
 
-def read(path: str, inside: Insiders) -> Fifo:
+def read(path: str, processes: ProcessSet) -> Fifo:
     """Return a FIFO of a frozen tree, with its unread bytes; raises OSError."""
-    pid, fd = inside.holders[path][0]
+    pid, fd = processes.holders[path][0]
     link, data = f"/proc/{pid}/fd/{fd}", b""
     # A new writer's close would show the tree's readers an end of file.
     with closing_fd(os.open(link, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)) as pipe:

@@ -24,7 +24,7 @@ from ssi.node.objects.unix.bound import TCP_LISTEN
 from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix
 from ssi.node.process.files.descriptors import is_on_root
 from ssi.node.process.files.device import duplicated, duplicated_socket
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.userland.rootfiles import identify, open_below
 
 _SIOCUNIXFILE = 0x89E0
@@ -45,8 +45,8 @@ class Server(Record):
     path: str = ""
 
 
-def _list_bound(pid: int, inside: Insiders) -> Iterator[tuple[int, int, UnixSocketInfo]]:
-    for inode, (holder, fd) in inside.sockets.items():
+def _list_bound(pid: int, processes: ProcessSet) -> Iterator[tuple[int, int, UnixSocketInfo]]:
+    for inode, (holder, fd) in processes.sockets.items():
         if holder == pid and (one := ask_unix(inode)).name:
             is_connection = one.kind != socket.SOCK_DGRAM and (one.peer or one.left)
             if not is_connection:
@@ -88,20 +88,20 @@ def _describe(pid: int, fd: int, one: UnixSocketInfo) -> str:
     return "" if is_there else "whose file has been removed or renamed, or is local to this node"
 
 
-def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
     """Yield the reasons why one member's bound sockets cannot migrate; raises OSError."""
-    for _, fd, one in _list_bound(pid, inside):
+    for _, fd, one in _list_bound(pid, processes):
         what = f"descriptor {fd} is the Unix socket {one.name}"
-        if sharers := inside.find_sharers(pid, [fd])[fd]:
+        if sharers := processes.find_sharers(pid, [fd])[fd]:
             yield f"{what}, which process {sharers[0][0]} also has open"
         elif reason := _describe(pid, fd, one):
             yield f"{what}, {reason}"
 
 
-def read_all(inside: Insiders) -> Iterator[Server]:
+def read_all(processes: ProcessSet) -> Iterator[Server]:
     """Yield the servers of a frozen tree; raises OSError."""
-    for pid in inside.pids:
-        for inode, fd, one in _list_bound(pid, inside):
+    for pid in processes.pids:
+        for inode, fd, one in _list_bound(pid, processes):
             if not one.name.startswith("@"):
                 with _linking_file(pid, fd) as link, duplicated_socket(pid, fd) as mine:
                     ids = mine.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)

@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.local.jobcontrol import parent_of, session_of
 from ssi.node.process.table.location import Locator
 
@@ -18,12 +18,12 @@ def find_absent(first: int, locator: Locator) -> Iterator[str]:
             yield f"its descendant {pid} runs on node{locator.find(pid)}"
 
 
-def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
     """Yield what a descendant could not inherit when CRIU forks it; raises OSError."""
-    if len({os.readlink(f"/proc/{one}/ns/time") for one in (pid, inside.first)}) > 1:
+    if len({os.readlink(f"/proc/{one}/ns/time") for one in (pid, processes.first)}) > 1:
         yield (
             "the process is in a different time namespace than the top of the process tree, "
             "because one of them has migrated alone"
         )
-    if pid != inside.first and session_of(pid) not in {0, pid, session_of(parent_of(pid))}:
+    if pid != processes.first and session_of(pid) not in {0, pid, session_of(parent_of(pid))}:
         yield "the process is neither in its parent's session nor a session leader"

@@ -30,7 +30,7 @@ from ssi.node.migration.tree.gates import GateKind, Gates
 from ssi.node.objects.fifo.homes import FifoHomes
 from ssi.node.process.files.descriptors import flags_of
 from ssi.node.process.files.device import duplicated
-from ssi.node.process.files.insiders import Holders, Insiders
+from ssi.node.process.files.processset import Holders, ProcessSet
 from ssi.node.userland import root
 from ssi.node.userland.rootfiles import identify, read_name
 
@@ -175,27 +175,27 @@ class SharedObjects:
         moves = self._homes.departing if is_source else self._homes.arriving
         moves[move] = [one.name for one in objects.pipes]
 
-    def list_fifos(self, inside: Insiders) -> list[str]:
+    def list_fifos(self, processes: ProcessSet) -> list[str]:
         """Return the paths of the FIFOs that migrate with the tree; may block on GFS2."""
         ends = list(self._io_proxy.ends.values())
         foreign = {read_name(end.about) for end in ends if end.kind is ObjectKind.FIFO}
-        return list(fifos.list_private(inside, foreign)) if inside.is_tree else []
+        return list(fifos.list_private(processes, foreign)) if processes.is_tree else []
 
-    def save(self, inside: Insiders, directory: Path) -> Objects:
+    def save(self, processes: ProcessSet, directory: Path) -> Objects:
         """Add a dumped tree's objects to its images; raises OSError."""
         ptys, pipes, ends = [], [], list[End]()
-        for index, (name, holders) in enumerate(terminals.list_masters(inside).items()):
+        for index, (name, holders) in enumerate(terminals.list_masters(processes).items()):
             with duplicated(*holders[0]) as master:
                 ptys.append(terminals.read(master))
-                slaves = terminals.list_slaves(name, master, inside)
+                slaves = terminals.list_slaves(name, master, processes)
             ends += _list_ends(directory, holders, Side.MASTER, index)
             ends += _list_ends(directory, slaves, Side.SLAVE, index)
-        for index, path in enumerate(self.list_fifos(inside)):
-            pipes.append(fifos.read(path, inside))
-            ends += _list_ends(directory, inside.holders[path], Side.FIFO, index)
-        for holders in syslog.list_clients(inside):
+        for index, path in enumerate(self.list_fifos(processes)):
+            pipes.append(fifos.read(path, processes))
+            ends += _list_ends(directory, processes.holders[path], Side.FIFO, index)
+        for holders in syslog.list_clients(processes):
             ends += _list_ends(directory, holders, Side.SYSLOG, 0)
-        objects = Objects(ptys, pipes, list(servers.read_all(inside)), ends)
+        objects = Objects(ptys, pipes, list(servers.read_all(processes)), ends)
         if objects.bound:
             servers.protect_files(directory, objects.bound)
         write_bytes(directory / IMAGE, wire.encode(objects))
@@ -203,12 +203,12 @@ class SharedObjects:
 
     def has_newcomer(self, first: int, directory: Path) -> bool:
         """Return whether an outsider has reached a socket or a FIFO of a frozen tree."""
-        objects, inside = _load(directory), Insiders(first, is_tree=True)
+        objects, processes = _load(directory), ProcessSet(first, is_tree=True)
         if any(map(servers.has_client, objects.bound)):
             return True
         if not objects.pipes:
             return False
-        now = [fifos.read(path, inside) for path in self.list_fifos(inside)]
+        now = [fifos.read(path, processes) for path in self.list_fifos(processes)]
         return any(one not in now for one in objects.pipes)
 
     async def release(self, first: int, directory: Path, target: int) -> None:
@@ -217,13 +217,13 @@ class SharedObjects:
         for fifo in objects.pipes:
             await self._homes.release(fifo.name, Home(target, self._homes.view.boot_of(target)))
         if objects.ptys:
-            await asyncio.to_thread(terminals.detach_all, Insiders(first, is_tree=True))
+            await asyncio.to_thread(terminals.detach_all, ProcessSet(first, is_tree=True))
 
     async def claim(self, first: int, directory: Path) -> None:
         """Own a restored tree's FIFOs from now on, by opening them in the user environment."""
-        inside = Insiders(first, is_tree=True)
+        processes = ProcessSet(first, is_tree=True)
         for fifo in _load(directory).pipes:
-            for pid, fd in inside.holders.get(fifo.path, [])[:1]:
+            for pid, fd in processes.holders.get(fifo.path, [])[:1]:
                 try:
                     await self._open_until_home(fifo, f"/run/ssi/proc/{pid}/fd/{fd}")
                 except SsiError as error:

@@ -12,27 +12,27 @@ import socket
 from collections.abc import Iterator
 
 from ssi.node.objects.unix.peers import ask_unix
-from ssi.node.process.files.insiders import Holders, Insiders
+from ssi.node.process.files.processset import Holders, ProcessSet
 
 PATH = "/run/syslog"
 _NAMES = frozenset({PATH, "/dev/log"})
 
 
-def is_client(inode: int, inside: Insiders) -> bool:
+def is_client(inode: int, processes: ProcessSet) -> bool:
     """Return whether a socket of a process tree is such a connection."""
-    if not inside.is_tree:
+    if not processes.is_tree:
         return False
     one = ask_unix(inode)
     if one.kind != socket.SOCK_DGRAM or one.name or one.halves or not one.peer:
         return False
-    return one.peer not in inside.sockets and ask_unix(one.peer).name in _NAMES
+    return one.peer not in processes.sockets and ask_unix(one.peer).name in _NAMES
 
 
-def list_clients(inside: Insiders) -> Iterator[Holders]:
+def list_clients(processes: ProcessSet) -> Iterator[Holders]:
     """Yield the descriptors of each connection."""
-    for inode in inside.sockets:
-        if is_client(inode, inside):
-            yield inside.holders[f"socket:[{inode}]"]
+    for inode in processes.sockets:
+        if is_client(inode, processes):
+            yield processes.holders[f"socket:[{inode}]"]
 
 
 def connect(flags: int, sees: int) -> int:

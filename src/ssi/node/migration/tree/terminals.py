@@ -23,7 +23,7 @@ from ssi.node.base.surviving import surviving
 from ssi.node.migration.tree import queues
 from ssi.node.process.files.descriptors import is_same
 from ssi.node.process.files.device import duplicated
-from ssi.node.process.files.insiders import Holders, Insiders
+from ssi.node.process.files.processset import Holders, ProcessSet
 
 MASTERS = ("/dev/ptmx", "/dev/pts/ptmx")
 
@@ -61,21 +61,21 @@ def _find_session(master: int) -> int:
     return 0
 
 
-def list_masters(inside: Insiders) -> dict[str, Holders]:
+def list_masters(processes: ProcessSet) -> dict[str, Holders]:
     """Return the tree's descriptors of each master, by the slave's name; raises OSError."""
     found: dict[str, Holders] = {}
     for name in MASTERS:
-        for holder in inside.holders.get(name, ()):
+        for holder in processes.holders.get(name, ()):
             # A running process may have another file under that number by now.
             with surviving("number a terminal", errno.ENOTTY), duplicated(*holder) as master:
                 found.setdefault(f"/dev/pts/{_ask(master, _TIOCGPTN)}", []).append(holder)
     return found
 
 
-def list_slaves(name: str, master: int, inside: Insiders) -> Holders:
+def list_slaves(name: str, master: int, processes: ProcessSet) -> Holders:
     """Return the tree's descriptors of a slave, also those that were opened as /dev/tty."""
-    found = list(inside.holders.get(name, ()))
-    for pid, fd in inside.holders.get("/dev/tty", ()):
+    found = list(processes.holders.get(name, ()))
+    for pid, fd in processes.holders.get("/dev/tty", ()):
         if Path(f"/proc/{pid}/fd/{fd}").stat().st_rdev == _CONTROLLING:
             with surviving("find /dev/tty", errno.EIO, errno.ENOTTY), duplicated(pid, fd) as mine:
                 if _ask(mine, _TIOCGDEV) == _ask(master, _TIOCGDEV):
@@ -83,12 +83,12 @@ def list_slaves(name: str, master: int, inside: Insiders) -> Holders:
     return found
 
 
-def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
     """Yield the terminals that the tree shares with outsiders, for its first process."""
-    for name, (holder, *_) in list_masters(inside).items() if pid == inside.first else ():
-        masters = (one for path in MASTERS for one in inside.outside.get(path, ()))
+    for name, (holder, *_) in list_masters(processes).items() if pid == processes.first else ():
+        masters = (one for path in MASTERS for one in processes.outside.get(path, ()))
         others = [
-            *inside.outside.get(name, ()),
+            *processes.outside.get(name, ()),
             *(one for one in masters if is_same(*holder, *one)),
         ]
         with duplicated(*holder) as master:
@@ -98,12 +98,12 @@ def find_obstacles(pid: int, inside: Insiders) -> Iterator[str]:
                     f"process {others[0][0]}, outside the process tree, also has the terminal "
                     f"{name} open"
                 )
-            elif session and session not in inside.pids:
+            elif session and session not in processes.pids:
                 yield (
                     f"the terminal {name} controls the session of process {session}, outside the "
                     "process tree"
                 )
-            elif not list_slaves(name, master, inside) and not is_readable(master):
+            elif not list_slaves(name, master, processes) and not is_readable(master):
                 yield f"no process has opened the process tree's terminal {name} yet"
 
 
@@ -149,11 +149,11 @@ def make(terminal: Terminal) -> int:
     return master
 
 
-def detach_all(inside: Insiders) -> None:
+def detach_all(processes: ProcessSet) -> None:
     """Detach a leaving tree's terminals from their sessions, whose ghosts would forward SIGHUP."""
     # A new ssid repeats this step, when the processes may be gone.
     with surviving("detach a terminal", errno.ESRCH, errno.ENOENT, errno.EBADF):
-        for holder, *_ in list_masters(inside).values():
+        for holder, *_ in list_masters(processes).values():
             with duplicated(*holder) as master:
                 if _find_session(master):
                     # Only stealing the terminal for another session sends no signal.

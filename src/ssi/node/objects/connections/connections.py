@@ -49,7 +49,7 @@ from ssi.node.objects.connections.moving import NONE, Moving
 from ssi.node.objects.connections.packets import Packets
 from ssi.node.objects.connections.routing import HELD, HERE, LOST, mark_of, node_of
 from ssi.node.objects.connections.rules import Map, name_port
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 
 logger = logging.getLogger(__name__)
 
@@ -130,13 +130,13 @@ class Connections:
 
     # -- the sockets of a process ----------------------------------------------------------------
 
-    def find_obstacles(self, pid: int, inside: Insiders) -> Iterator[str]:
+    def find_obstacles(self, pid: int, processes: ProcessSet) -> Iterator[str]:
         """Yield the reasons why a process's sockets prevent its migration; raises OSError."""
         its = sockets.list_of(pid)
         for fd, one in its.items():
             if what := self._describe_obstacle(one):
                 yield f"descriptor {fd} is {what}"
-        for fd, others in inside.find_sharers(pid, its).items():
+        for fd, others in processes.find_sharers(pid, its).items():
             if users := sorted({other for other, _ in others}):
                 name = its[fd].protocol.upper()
                 more = f" and {len(users) - 1} more also have" if len(users) > 1 else " also has"

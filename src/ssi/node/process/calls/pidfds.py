@@ -30,7 +30,7 @@ from ssi.node.ioproxy.opened import kind_of
 from ssi.node.process.calls.listener import CONTINUE, CallVerdict, HeldCall
 from ssi.node.process.calls.remote import RemoteCalls, is_forged, is_restorer, is_thread_of
 from ssi.node.process.files.device import PATH, Device, DeviceCall, Notify, Owner, Result
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.local.signals import INFO_SIZE
 from ssi.node.process.table.inquiries import NOBODY, Inquiry, Locate, Reply
@@ -205,10 +205,10 @@ class Pidfds(Owner):
         return self._locator.is_ghost(pid) or not self._locator.only_holds_pid(pid)
 
 
-def find_watchers(pid: int, inside: Insiders) -> Iterator[int]:
+def find_watchers(pid: int, processes: ProcessSet) -> Iterator[int]:
     """Yield the outsiders that have a native pidfd of `pid`."""
     ssid = os.getpid()
-    for name, holders in inside.outside.items():
+    for name, holders in processes.outside.items():
         if name.startswith(_NATIVE):
             found = {other for other, fd in holders if other != ssid and _pid_of(other, fd) == pid}
             yield from sorted(found)

@@ -22,7 +22,7 @@ from ssi.node.migration.tree import terminals
 from ssi.node.objects.unix.peers import ask_unix
 from ssi.node.process.files import flocks
 from ssi.node.process.files.descriptors import MEMORY, list_open
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.local.jobcontrol import session_of
 
 _TERMINAL = 4
@@ -37,35 +37,35 @@ def _is_stream(pid: int, fd: int) -> bool:
     return stat.S_ISFIFO(status.st_mode) or stat.S_ISSOCK(status.st_mode)
 
 
-def _describe(name: str, inside: Insiders) -> str:
+def _describe(name: str, processes: ProcessSet) -> str:
     if name.startswith("socket:"):
         return f"a socket connected to {name_owner([ask_unix(int(name[8:-1])).peer])}"
     what = "a pipe" if name.startswith("pipe:") else name
-    others = [pid for pid, _ in inside.outside.get(name, ()) if origin_of(pid)]
+    others = [pid for pid, _ in processes.outside.get(name, ()) if origin_of(pid)]
     return (
         f"{what}, which process {others[0]} has open" if others else f"{what} of the drained node"
     )
 
 
 def find_of_tree(
-    inside: Insiders, fifos: Collection[str], leads_away: Callable[[int], bool]
+    processes: ProcessSet, fifos: Collection[str], leads_away: Callable[[int], bool]
 ) -> Iterator[str]:
     """Yield the reasons why a process tree would need this node after migrating; raises OSError.
 
     `fifos` migrate with the tree. `leads_away` says whether a handle would work without this node.
     """
-    along = {*fifos, *terminals.MASTERS, *terminals.list_masters(inside), "/dev/tty"}
-    for pid in inside.pids:
-        shared = find_shared(pid, inside)
-        for fd, name in inside.opened[pid]:
+    along = {*fifos, *terminals.MASTERS, *terminals.list_masters(processes), "/dev/tty"}
+    for pid in processes.pids:
+        shared = find_shared(pid, processes)
+        for fd, name in processes.opened[pid]:
             if fd in shared and kernelfiles.parse(name):
-                yield f"descriptor {fd} of process {pid} is {_describe(name, inside)}"
+                yield f"descriptor {fd} of process {pid} is {_describe(name, processes)}"
             if name in along or not _is_stream(pid, fd):
                 continue
             handle = flocks.find_locker(pid, fd)
             if not leads_away(handle) if handle else name.startswith("/") or fd in shared:
-                yield f"descriptor {fd} of process {pid} is {_describe(name, inside)}"
-        has_terminal = session_of(pid) == session_of(inside.first) and int(
+                yield f"descriptor {fd} of process {pid} is {_describe(name, processes)}"
+        has_terminal = session_of(pid) == session_of(processes.first) and int(
             read_stat(pid)[_TERMINAL]
         )
         if has_terminal and not join_masks(read_status(pid), "SigIgn") & _HANGUP:

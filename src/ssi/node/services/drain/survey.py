@@ -16,7 +16,7 @@ from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.obstacles.obstacles import LOOKS
 from ssi.node.migration.space import ProcessSpace
 from ssi.node.objects.connections.connection import Connection
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle.body import BodyPhase
 from ssi.node.process.service.processes import Choice, list_chosen
 from ssi.node.services.drain import needs, plan, trees
@@ -52,13 +52,13 @@ class Survey:
         return await self._judge(pid, self._space.obstacles.find_among)
 
     async def _judge(
-        self, pid: int, find: Callable[[Insiders], Awaitable[list[str]]]
+        self, pid: int, find: Callable[[ProcessSet], Awaitable[list[str]]]
     ) -> DrainItem | None:
-        inside = Insiders(pid, is_tree=True)
-        more = f" and {len(inside.pids) - 1} more" if inside.pids[1:] else ""
+        processes = ProcessSet(pid, is_tree=True)
+        more = f" and {len(processes.pids) - 1} more" if processes.pids[1:] else ""
         name = f"({make_printable(read_name(pid))}){more}"
         try:
-            found = await find(inside)
+            found = await find(processes)
             found = found or await by_own_thread(lambda: self._list_needs(pid))
         except ProcessLookupError:
             return None
@@ -72,17 +72,17 @@ class Survey:
 
     def _list_needs(self, pid: int) -> list[str]:
         for _ in range(LOOKS):
-            inside = Insiders(pid, is_tree=True)
-            leads_away = functools.partial(self._leads_away, inside)
+            processes = ProcessSet(pid, is_tree=True)
+            leads_away = functools.partial(self._leads_away, processes)
             with contextlib.suppress(OSError):  # the process tree has changed
-                fifos = self._space.shared_objects.list_fifos(inside)
-                return list(needs.find_of_tree(inside, fifos, leads_away))
+                fifos = self._space.shared_objects.list_fifos(processes)
+                return list(needs.find_of_tree(processes, fifos, leads_away))
         return []  # its ghosts are checked after the migration
 
-    def _leads_away(self, inside: Insiders, handle: int) -> bool:
+    def _leads_away(self, processes: ProcessSet, handle: int) -> bool:
         with contextlib.suppress(OSError):  # no ghost is left to lose
             owner = self._space.bodies.of(handle)[0].now
-            return owner.phase is BodyPhase.LINK or owner.pid in inside.pids
+            return owner.phase is BodyPhase.LINK or owner.pid in processes.pids
         return True
 
     async def list_needy(self) -> dict[int, str]:
@@ -128,7 +128,7 @@ class Survey:
             DrainItem(Fate.BLOCKS, "process", f"on node{space.locator.find(pid)}", reason, pid=pid)
             for pid, reason in (await self.list_needy()).items()
         ]
-        pids = [pid for first in moving for pid in Insiders(first, is_tree=True).pids]
+        pids = [pid for first in moving for pid in ProcessSet(first, is_tree=True).pids]
         items += _describe_connections(space.connections.list_homed(pids))
         items += _describe_connections(await space.connections.leftovers.list_forwarded())
         # A server removes its semaphores when it stops.

@@ -10,7 +10,7 @@ import pytest
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import links
 from ssi.node.migration.files.usedfiles import UsedFiles
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from support.children import standing
 from support.rights import needs
 
@@ -25,10 +25,10 @@ def test_a_file_that_has_another_name(tmp_path: Path) -> None:
         found = UsedFiles.read(process.pid).descriptors[0]
         assert found
         assert found.path == str(second)
-        assert list(links.find_obstacles(process.pid, Insiders(process.pid))) == []
+        assert list(links.find_obstacles(process.pid, ProcessSet(process.pid))) == []
         away.mkdir()
         second.rename(away / "second")
         words = f"its open file {first} now has a name only in another directory"
-        assert list(links.find_obstacles(process.pid, Insiders(process.pid))) == [words]
+        assert list(links.find_obstacles(process.pid, ProcessSet(process.pid))) == [words]
         with pytest.raises(CannotMove, match=words):
             UsedFiles.read(process.pid)

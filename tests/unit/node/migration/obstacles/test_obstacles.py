@@ -19,7 +19,7 @@ from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.obstacles import obstacles, sharing
 from ssi.node.migration.obstacles.obstacles import check_right, list_obstacles
 from ssi.node.process.files import descriptors
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.local.confinement import NAMESPACES, Usual
 from ssi.testing import wait_until
 from support.rights import needs
@@ -308,9 +308,9 @@ def test_a_child_that_has_just_been_forked_does_not_count(monkeypatch):
             print(end="x", file=process.stdin, flush=True)
             assert process.stdout.readline() == "ready\n"
 
-        assert list(sharing.find_obstacles(process.pid, Insiders(process.pid)))
+        assert list(sharing.find_obstacles(process.pid, ProcessSet(process.pid)))
         monkeypatch.setattr(sharing.time, "sleep", replace_child)
-        assert not list(sharing.find_obstacles(process.pid, Insiders(process.pid)))
+        assert not list(sharing.find_obstacles(process.pid, ProcessSet(process.pid)))
 
 
 def test_who_has_ended_has_none() -> None:

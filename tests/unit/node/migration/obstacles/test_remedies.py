@@ -11,7 +11,7 @@ from ssi.node.base.marks import KEPT_ALIVE
 from ssi.node.migration.move.inplace import describe_refusal
 from ssi.node.migration.obstacles import obstacles
 from ssi.node.migration.obstacles.remedies import add_remedy, name_node
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle.ghost import GhostKind
 
 
@@ -70,7 +70,7 @@ def test_an_inspection_completes_its_reasons(monkeypatch, to_leave, remedy):
     monkeypatch.setattr(obstacles.Obstacles, "_inspect", MagicMock(return_value=found))
     monkeypatch.setattr(obstacles.Obstacles, "_find_pins", MagicMock(return_value=[]))
     inspector = obstacles.Obstacles(MagicMock(node=2), MagicMock(), MagicMock(), MagicMock())
-    said = asyncio.run(inspector.find_among(Insiders(os.getpid()), to_leave=to_leave, tracer=1))
+    said = asyncio.run(inspector.find_among(ProcessSet(os.getpid()), to_leave=to_leave, tracer=1))
     assert said == [f"descriptor 3 is local to node2: /a{remedy}"]
 
 

@@ -10,14 +10,14 @@ import socket
 from pathlib import Path
 
 from ssi.node.migration.obstacles import unsupported
-from ssi.node.process.files.insiders import Insiders
+from ssi.node.process.files.processset import ProcessSet
 from support.rights import needs
 
 pytestmark = needs("kcmp", "pidfd_getfd")
 
 
 def find() -> list[str]:
-    return list(unsupported.find_obstacles(os.getpid(), Insiders(os.getpid())))
+    return list(unsupported.find_obstacles(os.getpid(), ProcessSet(os.getpid())))
 
 
 def test_news_of_watched_files(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Finds out which objects a process or process tree shares with other processes.
 
-The *insiders* are the processes that migrate or are saved together. All others are *outsiders*.
+The *members* of a process set migrate or are saved together. All other processes are *outsiders*.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def _index(listings: dict[int, list[tuple[int, str]]]) -> dict[str, Holders]:
     return found
 
 
-class Insiders:
+class ProcessSet:
     """One inspection of a process or process tree. Each fact is read on first use, and cached."""
 
     def __init__(self, first: int, *, is_tree: bool = False) -> None:
@@ -38,8 +38,8 @@ class Insiders:
         self.on_root: set[tuple[str, str]] = set()
         """The mapped files known to be on the root file system, by device and path."""
 
-    def look_again(self) -> Insiders:
-        return Insiders(self.first, is_tree=self.is_tree)
+    def look_again(self) -> ProcessSet:
+        return ProcessSet(self.first, is_tree=self.is_tree)
 
     @functools.cached_property
     def pids(self) -> Sequence[int]:
@@ -49,18 +49,18 @@ class Insiders:
 
     @functools.cached_property
     def opened(self) -> dict[int, list[tuple[int, str]]]:
-        """The descriptors of each insider, with their names in /proc."""
+        """The descriptors of each member, with their names in /proc."""
         return {pid: list_open(pid) for pid in self.pids}
 
     def read_maps(self, pid: int) -> bytes:
-        """Return an insider's /proc/PID/maps; raises OSError."""
+        """Return a member's /proc/PID/maps; raises OSError."""
         if pid not in self._maps:
             self._maps[pid] = read_bytes(f"/proc/{pid}/maps")
         return self._maps[pid]
 
     @functools.cached_property
     def holders(self) -> dict[str, Holders]:
-        """The insiders' descriptors, by their names in /proc."""
+        """The members' descriptors, by their names in /proc."""
         return _index(self.opened)
 
     @functools.cached_property
@@ -92,5 +92,5 @@ class Insiders:
         return _index(listings)
 
     def find_sharers(self, pid: int, fds: Collection[int]) -> dict[int, Holders]:
-        """Return the outsiders that have the files of an insider's `fds` open; raises OSError."""
+        """Return the outsiders that have the files of a member's `fds` open; raises OSError."""
         return {fd: self.outside.get(os.readlink(f"/proc/{pid}/fd/{fd}"), []) for fd in fds}
