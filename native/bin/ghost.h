@@ -30,15 +30,15 @@ enum ghost_flags {
 };
 
 enum ghost_report_kind {
-	GHOST_HELLO = 1,  /* struct ghost_hello */
-	GHOST_RESULT = 2, /* id, result, data */
-	GHOST_SIGNAL = 3, /* id, struct signalfd_siginfo; repeated to each ssid until TAKEN */
-	GHOST_ORPHAN = 4, /* the parent has exited */
-	GHOST_CHILD = 6,  /* id: a child; result: its wait status; repeated until it is reaped */
-	GHOST_ALONE = 7,  /* the last child has been reaped */
-	GHOST_KEEPER = 5, /* result: the fork that keeps the descriptors after the ghost */
-	GHOST_AWAKE = 8,  /* id: a request to stop, which the ghost has obeyed; it runs again */
-	GHOST_REAPED = 9, /* id: a child of which no more reports follow */
+	GHOST_HELLO = 1,	     /* struct ghost_hello */
+	GHOST_RESULT = 2,	     /* id, result, data */
+	GHOST_SIGNAL = 3,	     /* id, struct signalfd_siginfo; repeated to each ssid until TAKEN */
+	GHOST_ORPHAN = 4,	     /* the parent has exited */
+	GHOST_CHILD = 6,	     /* id: a child; result: its wait status; repeated until it is reaped */
+	GHOST_ALONE = 7,	     /* the last child has been reaped */
+	GHOST_DESCRIPTOR_HOLDER = 5, /* result: the fork that keeps the descriptors after the ghost */
+	GHOST_AWAKE = 8,	     /* id: a request to stop, which the ghost has obeyed; it runs again */
+	GHOST_REAPED = 9,	     /* id: a child of which no more reports follow */
 };
 
 /* Results in addition to those of system calls. */

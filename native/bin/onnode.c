@@ -139,7 +139,7 @@ static void take_state(const struct ghost_order *order)
 {
 	const int status = (int)order->value;
 	const pid_t self = getpid();
-	pid_t keeper;
+	pid_t holder;
 
 	if (WIFSTOPPED(status)) {
 		raise_signal(WSTOPSIG(status));
@@ -147,10 +147,10 @@ static void take_state(const struct ghost_order *order)
 	} else if (WIFEXITED(status) || WIFSIGNALED(status)) {
 		/* Processes that the body has left on its node still use the descriptors, so the
 		 * ghost leaves a fork for them. */
-		keeper = order->size ? fork() : -1;
-		if (keeper > 0)
-			report(GHOST_KEEPER, 0, keeper, NULL, 0);
-		if (keeper)
+		holder = order->size ? fork() : -1;
+		if (holder > 0)
+			report(GHOST_DESCRIPTOR_HOLDER, 0, holder, NULL, 0);
+		if (holder)
 			end_as(status);
 		hello.keeps = (uint32_t)self;
 		(void)prctl(PR_SET_PDEATHSIG, 0);
@@ -434,7 +434,7 @@ static void keep(pid_t ghost, const char *list)
 	/* A kill or a move of the ghost's group or session must not reach the fork. */
 	(void)setsid();
 	(void)prctl(PR_SET_PDEATHSIG, 0);
-	report(GHOST_KEEPER, 0, getpid(), NULL, 0);
+	report(GHOST_DESCRIPTOR_HOLDER, 0, getpid(), NULL, 0);
 }
 
 /* ssid has duplicated the descriptors. `words` give the migration's name, and the descriptors to keep here. */

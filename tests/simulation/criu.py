@@ -65,7 +65,7 @@ class Plugin(Program):
     async def _ask(self, ssid, question, number):
         async def serve():
             answer = await ssid.barrier.ask(question, number, self.move, self.process.pid)
-            if answer.verdict != Verdict.STAND_IN and answer.fd >= 0:
+            if answer.verdict != Verdict.PARENT_PROXY and answer.fd >= 0:
                 os.close(answer.fd)
             with ssid.effect():
                 self.world.log(self.node, self.move, question.name, answer.verdict.name)
@@ -182,7 +182,7 @@ class Restored(Plugin):
         answer = await self.ask(Question.BACK)
         if answer.verdict == Verdict.GHOST:
             GhostProgram(self.process, int(answer.argv[1]))
-        elif answer.verdict == Verdict.STAND_IN:
+        elif answer.verdict == Verdict.PARENT_PROXY:
             Launcher(self.process, answer.fd)
         else:
             self.process.end()

@@ -66,7 +66,7 @@ class Story:
 
         return self._request(self.world.nodes[asker % 3 + 1], move)
 
-    def move_family(self, _, node, asker=0):
+    def move_tree(self, _, node, asker=0):
         return self.move(PID, node, asker, is_tree=True)
 
     def fork(self, pid, *_):
@@ -164,12 +164,12 @@ class Story:
     def cut(self, _, node, __):
         node.cut()
 
-    def kill_remnant(self, _, node, __):
+    def kill_intermediate_ghost(self, _, node, __):
         process = node.processes.get(PID)
         if process and node is not self.home and process.program.name == "onnode":
             process.end()
 
-    def kill_stand_in(self, _, node, number):
+    def kill_parent_proxy(self, _, node, number):
         """Kill a stand-in, but not the parent of a body: no other process hears its stops."""
         launchers = [one for one in node.processes.values() if one.program.name == "launcher"]
         others = [one for one in launchers[1:] if set(one.children) <= set(launchers)]

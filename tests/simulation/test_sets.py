@@ -16,7 +16,7 @@ from simulation.world import simulate
 TARGET = 3
 
 
-async def make_family(world, kind):
+async def make_tree(world, kind):
     """Return a story with three generations on one node."""
     story = Story(world)
     await story.begin(by_onnode=kind == "mixed")
@@ -29,7 +29,7 @@ async def make_family(world, kind):
 
 
 def move_all(story, target):
-    return story.move_family(PID, story.world.nodes[target])
+    return story.move_tree(PID, story.world.nodes[target])
 
 
 @pytest.mark.parametrize("dies", ["ssid", "node"])
@@ -40,7 +40,7 @@ def test_a_death_after_any_effect_keeps_them_together(kind, side, dies):
     outcomes = []
 
     async def play(effects, world):
-        story = await make_family(world, kind)
+        story = await make_tree(world, kind)
         world.nodes[source if side == "source" else TARGET].fuse = effects, dies == "node"
         move_all(story, TARGET)
         await story.settle()
@@ -61,7 +61,7 @@ def test_a_death_after_any_effect_keeps_them_together(kind, side, dies):
 @pytest.mark.parametrize("kind", ["at home", "bodies"])
 def test_a_member_that_is_killed_meanwhile_dies_alone(kind):
     async def play(world):
-        story = await make_family(world, kind)
+        story = await make_tree(world, kind)
         _, child, last = story.parents
         world.nodes[TARGET].faults["arrival-begun"] = lambda _: story.kill_ghost(last)
         move_all(story, TARGET)
@@ -78,7 +78,7 @@ def test_descendants_return_to_their_ghosts_whenever_ssid_dies(side):
     outcomes = []
 
     async def play(effects, world):
-        story = await make_family(world, "mixed")
+        story = await make_tree(world, "mixed")
         assert not await move_all(story, TARGET)
         await story.settle()
         world.nodes[side].fuse = effects, False
@@ -100,7 +100,7 @@ def test_descendants_return_to_their_ghosts_whenever_ssid_dies(side):
 
 def test_a_family_with_a_descendant_elsewhere_stays():
     async def play(world):
-        story = await make_family(world, "at home")
+        story = await make_tree(world, "at home")
         *_, last = story.parents
         assert not await story.move(last, world.nodes[2])
         assert f"its descendant {last} runs on node2" in await move_all(story, TARGET)

@@ -43,7 +43,7 @@ BY_PEOPLE = (
     "kill_ghost",
     "kill_by_ssid",
 )
-FAULTS = ("kill_ssid", "crash", "cut", "kill_stand_in")
+FAULTS = ("kill_ssid", "crash", "cut", "kill_parent_proxy")
 DELAYS_S = (0, 0.002, 0.01, 0.03, 0.1, 0.5)
 
 
@@ -87,24 +87,26 @@ async def child_of_another_home(world):
     for pid in world.random.sample(list(story.parents), k=2):
         await story.move(pid, world.nodes[world.random.choice([1, 3])])
     world.nodes[2].fuse = world.random.randint(0, 20), world.random.random() < 0.7
-    await play(story, ["move", "move", "kill_remnant"], ("exit", "stop", "kill_ssid", "cut"))
+    await play(
+        story, ["move", "move", "kill_intermediate_ghost"], ("exit", "stop", "kill_ssid", "cut")
+    )
     await story.finish(parent_first=world.random.random() < 0.3)
 
 
-async def growing_family(world):
+async def growing_tree(world):
     story = Story(world)
     await story.begin(by_onnode=world.random.random() < 0.5)
     await asyncio.sleep(1)
     story.fork(story.fork(PID))
     others = "exit", "signal_ghost", "signal_by_ssid", "stop", "resume", "kill_ssid", "cut", "crash"
     for _ in range(2):
-        await play(story, ["move_family"] * 3 + ["fork"], others)
+        await play(story, ["move_tree"] * 3 + ["fork"], others)
         await story.settle()
     await story.finish()
 
 
 @pytest.mark.parametrize(
-    "story", [one_process, parent_and_child, child_of_another_home, growing_family]
+    "story", [one_process, parent_and_child, child_of_another_home, growing_tree]
 )
 def test_the_invariants_hold(story):
     for seed in range(SEED, SEED + RUNS):
@@ -139,7 +141,7 @@ def wake_no_ghost(monkeypatch):
     monkeypatch.setattr(life, "on_seen", see)
 
 
-def miss_a_stand_ins_end(monkeypatch):
+def miss_a_parent_proxys_end(monkeypatch):
     """Nobody listens for the end of a process that has replaced its stand-in."""
     on_job = Bodies._on_job
     monkeypatch.setattr(
@@ -213,7 +215,7 @@ FORMER_FAULTS = {
         "the parent has|a signal is lost|a record is left|hangs",
     ),
     wake_no_ghost: (killed_while_stopped, "the parent has not heard"),
-    miss_a_stand_ins_end: (parent_and_child, "the parent has|held for ever|record is left"),
+    miss_a_parent_proxys_end: (parent_and_child, "the parent has|held for ever|record is left"),
     report_no_groups: (child_left_in_the_group, "a signal is lost"),
     signal_the_frozen_copy: (signals_during_a_move, "a signal is lost|survived"),
 }

@@ -137,13 +137,13 @@ async def check_files(
     await in_userland(check, caller=caller)
 
 
-def _list_accesses(belongings: UsedFiles) -> Iterator[tuple[NamedFile, int]]:
+def _list_accesses(used_files: UsedFiles) -> Iterator[tuple[NamedFile, int]]:
     """Yield each named file with the mode for access(2)."""
-    for file in belongings.list_named():
+    for file in used_files.list_named():
         if file.writable:
             yield file, os.W_OK if file.is_write_only else os.R_OK | os.W_OK
         else:
-            yield file, os.X_OK if file == belongings.directory else os.R_OK
+            yield file, os.X_OK if file == used_files.directory else os.R_OK
 
 
 def _check_access(file: NamedFile, mode: int, caller: Caller) -> None:

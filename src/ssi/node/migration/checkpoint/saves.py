@@ -273,7 +273,7 @@ class Saves:
         about, directory = read_caller(dump.pid), dump.directory
         processes = ProcessSet(dump.pid, is_tree=dump.is_tree)
         pids = processes.pids
-        belongings, *others = map(UsedFiles.read, pids)
+        used_files, *others = map(UsedFiles.read, pids)
         objects = self._shared_objects.save(processes, directory) if dump.is_tree else Objects()
         own = {end.entry for end in objects.ends}
         led = {pid: _list_terminals(pid, directory, own) for pid in pids}
@@ -299,7 +299,7 @@ class Saves:
             count_copied(pids),
             clocks,
             entries,
-            belongings,
+            used_files,
             is_tree=dump.is_tree,
             descendants=list(map(SavedDescendant, pids[1:], others, map(read_stops, pids[1:]))),
             nameless=deleted,

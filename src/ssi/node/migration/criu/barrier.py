@@ -64,7 +64,7 @@ class Verdict(enum.IntEnum):
     GHOST = 3
     REFUSED = 4
     HOLD = 5
-    STAND_IN = 6
+    PARENT_PROXY = 6
 
 
 class PluginAnswer(Value):

@@ -222,13 +222,13 @@ def _locate(path: str) -> str:
     return f"{SYSROOT}{path}"
 
 
-def find_sizes(*belongings: UsedFiles, skipped: Collection[str] = ()) -> dict[str, int]:
+def find_sizes(*used_files: UsedFiles, skipped: Collection[str] = ()) -> dict[str, int]:
     """Return the current size of each file that may have grown; raises CannotMove.
 
     A file that was open for writing may have grown. All other files must be unchanged.
     """
     sizes: dict[str, int] = {}
-    for file in dict.fromkeys(file for its in belongings for file in its.list_named()):
+    for file in dict.fromkeys(file for its in used_files for file in its.list_named()):
         if file.path in skipped:
             continue
         there = _locate(file.path)

@@ -141,20 +141,20 @@ class Pagers:
         cluster.on_change.append(self._check_for_losses)
         self._load()
 
-    def add_keeper(self, pid: int) -> None:
+    def add_memory_holder(self, pid: int) -> None:
         """Hide a memory holder until it exits."""
         process = Watched(pid)
         (KEPT / str(pid)).write_text(f"{process.start_time}\n")
         self._hide(process)
 
-    def _hide(self, keeper: Watched) -> None:
-        self._hidden.add(keeper.pid)
-        self._tasks.spawn(self._await_keeper(keeper))
+    def _hide(self, holder: Watched) -> None:
+        self._hidden.add(holder.pid)
+        self._tasks.spawn(self._await_memory_holder(holder))
 
-    async def _await_keeper(self, keeper: Watched) -> None:
-        await keeper.ended.wait()
-        (KEPT / str(keeper.pid)).unlink(missing_ok=True)
-        self._hidden.discard(keeper.pid)
+    async def _await_memory_holder(self, holder: Watched) -> None:
+        await holder.ended.wait()
+        (KEPT / str(holder.pid)).unlink(missing_ok=True)
+        self._hidden.discard(holder.pid)
 
     def start(self, directory: Path, pid: int, source: int, connection: socket.socket) -> None:
         """Start a pager for the images in `directory`, which came through `connection`."""

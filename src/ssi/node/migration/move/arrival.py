@@ -61,7 +61,7 @@ class ArrivalStage(enum.IntEnum):
 
 
 @dataclasses.dataclass(slots=True, eq=False)
-class Stood:
+class Predecessor:
     """The local ghost or parent proxy that is to become the arriving process."""
 
     ghost: Cell[Ghost] | None = None
@@ -136,8 +136,8 @@ class Arrival(Progress):
     """Whether a pager fetches the memory of the process."""
     is_tree: bool = False
     copies: Copies | None = None
-    stood: Stood | None = None
-    ended: list[tuple[Stood, int]] = dataclasses.field(default_factory=list)
+    predecessor: Predecessor | None = None
+    ended: list[tuple[Predecessor, int]] = dataclasses.field(default_factory=list)
     """The descendants' ghosts that had descriptors in use, each with its user ID."""
     given_up: bool = False
     """Whether the ghost or parent proxy has been given up for the process."""
@@ -195,7 +195,7 @@ class Arrival(Progress):
 
     def find_kept(self, file: RemoteFile) -> int | None:
         """Return ssid's duplicate of a file that a member's ghost has kept on this node."""
-        ghosts = filter(None, [self.stood, *(one for one, _ in self.ended)])
+        ghosts = filter(None, [self.predecessor, *(one for one, _ in self.ended)])
         return next((one.kept[file.fd] for one in ghosts if one.has(file)), None)
 
     def enter(self, step: TargetStep) -> None:

@@ -271,7 +271,7 @@ class Arrivals:
         """Receive images and pages into a directory; return the processes."""
         specs: list[Spec] = []
         ghost = self._ghosts.find(request.pid)
-        takes_place = ghost is not None and ghost.now.kind == GhostKind.PLACEHOLDER
+        takes_place = ghost is not None and ghost.now.kind == GhostKind.CHILD_PROXY
         try:
             with self._criu.listen(self._locator.node, call.node) as place:
                 await call.send(messages.Expected(place.describe(), takes_place))
@@ -338,8 +338,8 @@ class Arrivals:
             self._tasks.spawn(self._send_runs(arrival))
             await asyncio.sleep(0)
         self._locator.end_transit(arrival.move)
-        if arrival.stood:
-            arrival.stood.close()
+        if arrival.predecessor:
+            arrival.predecessor.close()
         if continues:
             for ended, _ in arrival.ended:
                 ended.close()

@@ -62,7 +62,7 @@ class Leaver:
     start_time: int
     body: Cell[Body] | None
     """The process's body record; None for a process on its home node."""
-    keeper: str
+    local_ghost: str
     """The ID of the ghost that the old copy becomes, unless it is killed."""
     plan: Plan = dataclasses.field(default_factory=Plan)
     children: Sequence[Child] = ()
@@ -71,7 +71,7 @@ class Leaver:
 
     @property
     def ghost(self) -> str:
-        return self.body.now.id if self.body else self.keeper
+        return self.body.now.id if self.body else self.local_ghost
 
     def dump(self) -> dict[str, object]:
         """Return the argument for `load`."""
@@ -79,7 +79,7 @@ class Leaver:
             "pid": self.pid,
             "start_time": self.start_time,
             "body": self.body.now.id if self.body else "",
-            "keeper": self.keeper,
+            "keeper": self.local_ghost,
             "plan": self.plan,
         }
 

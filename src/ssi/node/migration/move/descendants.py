@@ -17,7 +17,7 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.node.base.waiting import by_own_thread, wait_until
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.move.arrival import Arrival, Newcomer, Stood
+from ssi.node.migration.move.arrival import Arrival, Newcomer, Predecessor
 from ssi.node.migration.move.imaging import Criu
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import BodyPhase, on_forked
@@ -73,7 +73,7 @@ class Descendants:
             raise self._refuse(list_taken()[0], "its PID is in use")
         (arrival.directory / FORKED).write_text(" ".join(map(str, arrival.pids)))
         for member in arrival.descendants:
-            ghosts.held_ends.forget(member.spec.pid)
+            ghosts.replacement_ends.forget(member.spec.pid)
             if member.spec.home != self._locator.node:
                 new = dataclasses.replace(member.make_body(self._bodies), job="")
                 member.body = self._bodies.expect(new)
@@ -105,7 +105,7 @@ class Descendants:
             return
         # A user must not get at the descriptors of a set-user-ID program.
         user, *others = set(self._kernel.read_caller(pid).uids)
-        ended = Stood(Cell(ghost.now))
+        ended = Predecessor(Cell(ghost.now))
         arrival.ended.append((ended, 0 if others else user))
         with contextlib.closing(self._criu.watch(pid)) as process:
             ended.duplicate(arrival.files, used, process)

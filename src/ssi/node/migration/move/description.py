@@ -43,7 +43,9 @@ class Describer:
             objects = await asyncio.to_thread(self._shared_objects.save, processes, directory)
             move.entries.update(end.entry for end in objects.ends)
             sessions = {terminal.session for terminal in objects.ptys}
-        found = [await self._files.sort(one.pid, move, one.keeper, one.shared) for one in members]
+        found = [
+            await self._files.sort(one.pid, move, one.local_ghost, one.shared) for one in members
+        ]
         clocks = await asyncio.to_thread(
             self._criu.prepare_images, departure.pids, directory, departure.dump.mode, move.entries
         )
@@ -105,11 +107,11 @@ class Describer:
         kind: GhostKind | str = GhostKind.GHOST
         if member.body:
             children_here = any(one.node == self._locator.node for one in member.children)
-            kind = GhostKind.REMNANT if found.kept or children_here else ""
+            kind = GhostKind.INTERMEDIATE if found.kept or children_here else ""
             parent = self._kernel.parent_of(member.pid)
             stays = origin_of(parent) and parent not in departure.pids
             if stays and not self._locator.only_holds_pid(parent):
-                kind = GhostKind.PLACEHOLDER
+                kind = GhostKind.CHILD_PROXY
         owners = [(owner.now.home, owner.now.id) for owner in found.owners.values()]
         return Plan(kind, found.kept, found.halves, owners)
 
@@ -125,7 +127,7 @@ class Describer:
         if shown != parent and origin_of(shown):
             return shown
         is_visitor = above is None or above.now.is_for_visitors
-        is_nobodys = member.body and is_visitor and member.plan.kind != GhostKind.PLACEHOLDER
+        is_nobodys = member.body and is_visitor and member.plan.kind != GhostKind.CHILD_PROXY
         return 0 if is_nobodys else parent
 
     def _list_ancestors(self, pid: int, session: int) -> list[int]:

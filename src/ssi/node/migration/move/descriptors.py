@@ -87,11 +87,13 @@ class Files:
         self._device = device
         self._relays = relays
 
-    async def sort(self, pid: int, move: Sorting, keeper: str, shared: Collection[int]) -> Sorted:
+    async def sort(
+        self, pid: int, move: Sorting, local_ghost: str, shared: Collection[int]
+    ) -> Sorted:
         """Classify the descriptors of a process, except those that an earlier member has too.
 
-        The ghost with the ID `keeper` gets the descriptors that stay; `shared` is the result of
-        `find_shared`. Raises CannotMove.
+        The ghost with the ID `local_ghost` gets the descriptors that stay; `shared` is the result
+        of `find_shared`. Raises CannotMove.
         """
         found, entries, directory = Sorted(), move.entries, move.directory
         files = rewrite.list_files(directory, pid)
@@ -110,10 +112,10 @@ class Files:
                 differs = await self._describe_half(pid, move, fd, found, image)
             pipe = read_pipe(pid, fd, await asyncio.to_thread(os.stat, f"/proc/{pid}/fd/{fd}"))
             file = RemoteFile(
-                entry, self._locator.node, keeper, fd, flags, relay=fd in halves, pipe=pipe
+                entry, self._locator.node, local_ghost, fd, flags, relay=fd in halves, pipe=pipe
             )
             file = dataclasses.replace(file, **differs)
-            if file.ghost == keeper and not file.process:
+            if file.ghost == local_ghost and not file.process:
                 found.kept.append(fd)
                 found.halves += [fd] if fd in halves else []
             found.files.append(file)
@@ -153,16 +155,16 @@ class Files:
         self, pid: int, move: Sorting, fd: int, found: Sorted, path: Path
     ) -> Message:
         """Return where the original socket is, and write the socket's state to `path`."""
-        with duplicated_socket(pid, fd) as near:
-            inode = os.fstat(near.fileno()).st_ino
+        with duplicated_socket(pid, fd) as end:
+            inode = os.fstat(end.fileno()).st_ino
             halves = ask_unix(inode).halves
             relay = self._relays.find(inode)
             owner = self._find_owner(relay.handle, move, found) if relay and relay.handle else {}
             try:
                 if relay and owner:
-                    await self._relays.freeze(relay, path, near, halves)
+                    await self._relays.freeze(relay, path, end, halves)
                 else:
-                    SavedSocket.of(near, halves).write(path)
+                    SavedSocket.of(end, halves).write(path)
             except OSError as error:
                 raise CannotMove(f"descriptor {fd} cannot be migrated: {error.strerror}") from error
         return owner
@@ -234,9 +236,9 @@ def refuse_descriptors(pid: int, halves: Collection[int]) -> None:
         # The ghost has exited or closed the socket, or the kernel lacks SO_PASSRIGHTS.
         with (
             surviving("clear SO_PASSRIGHTS", errno.ESRCH, errno.EBADF, errno.ENOPROTOOPT),
-            duplicated_socket(pid, fd) as far,
+            duplicated_socket(pid, fd) as end,
         ):
-            pass_descriptors(far.fileno(), passes=False)
+            pass_descriptors(end.fileno(), passes=False)
 
 
 def _list_remote(pids: Collection[int]) -> list[tuple[int, int, int]]:

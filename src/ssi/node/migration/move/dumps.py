@@ -225,7 +225,7 @@ class Dumps:
 
         async def on_question(question: Question, number: int, _: int) -> PluginAnswer:
             if question == Question.DUMPED and number > 0 and dump.stage < DumpStage.DUMPED:
-                self._pagers.add_keeper(number)
+                self._pagers.add_memory_holder(number)
             return await dump.on_question(question, number)
 
         self._barrier.moves[dump.directory.name] = on_question

@@ -182,7 +182,7 @@ class Handover:
 
     async def _undo(self, departure: Departure) -> None:
         for member in departure.members:
-            if ghost := self._ghosts.get(member.keeper):
+            if ghost := self._ghosts.get(member.local_ghost):
                 self._ghosts.apply(ghost, on_forget)
         for member in departure.members:
             await self._notify_relatives(departure, member, self._locator.node)
@@ -232,7 +232,7 @@ class Handover:
         if departure.descendants and any(body.now.doomed for body in bodies):
             raise CannotMove(KILLED)  # a ghost's refusal would kill the other members
         check_parent(self._relatives, first, departure.target)
-        if first.body and first.plan.kind != GhostKind.PLACEHOLDER:
+        if first.body and first.plan.kind != GhostKind.CHILD_PROXY:
             await self._relatives.pass_home(first.pid, first.body.now.home)
 
     async def _redirect(self, departure: Departure) -> None:
@@ -249,17 +249,17 @@ class Handover:
         if not is_named and not self._rpc.is_alive(target):
             raise NodeLost(f"node{target} was lost")
         for member in departure.members:
-            if member.plan.kind and not self._ghosts.get(member.keeper):
-                self._ghosts.add(self._make_keeper(departure, member))
+            if member.plan.kind and not self._ghosts.get(member.local_ghost):
+                self._ghosts.add(self._make_local_ghost(departure, member))
         for member in departure.members:
             await self._notify_relatives(departure, member, target)
 
-    def _make_keeper(self, departure: Departure, member: Leaver) -> Ghost:
+    def _make_local_ghost(self, departure: Departure, member: Leaver) -> Ghost:
         """Return the record of the ghost that a member becomes here."""
         body, plan = member.body, member.plan
         along = {one.now.pid for one in departure.bodies}
         return Ghost(
-            member.keeper,
+            member.local_ghost,
             member.pid,
             departure.target,
             member.start_time,
@@ -267,7 +267,7 @@ class Handover:
             adopted=True,
             parent=self._kernel.parent_of(member.pid),
             # A child proxy gets its reports from the process's home node, if that is another node.
-            below=body.now.home if body and plan.kind == GhostKind.PLACEHOLDER else 0,
+            below=body.now.home if body and plan.kind == GhostKind.CHILD_PROXY else 0,
             dropped=frozenset(child.pid for child in member.children if child.pid in along),
             users=Users(ended=not plan.kept and plan.kind != GhostKind.GHOST),
             contact=Contact.EXPECTED,

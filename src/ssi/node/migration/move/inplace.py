@@ -18,7 +18,7 @@ from ssi.node.base.waiting import wait_at_most
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict, make_criu, make_ghost
 from ssi.node.migration.criu.watched import Watched, wait_first
-from ssi.node.migration.move.arrival import Arrival, ArrivalStage, Stood
+from ssi.node.migration.move.arrival import Arrival, ArrivalStage, Predecessor
 from ssi.node.migration.move.dependencies import Dependencies
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import BodyPhase, on_drop
@@ -93,13 +93,13 @@ class InPlaceRestores:
             self._kernel.session_of(ghost.now.pid),
         )
         was, was_stopped = Cell(life.make_again(ghost.now)), self._kernel.is_stopped(ghost.now.pid)
-        arrival.stood = stood = Stood(was)
-        stander = self._criu.watch(ghost.now.pid)
+        arrival.predecessor = predecessor = Predecessor(was)
+        watched = self._criu.watch(ghost.now.pid)
         try:
             self._ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, spec.left)
             # A ghost that only holds the PID since this node's reboot has lost its descriptors.
             if ghost.now.has_descriptors:
-                stood.duplicate(arrival.files, ghost.now.users.kept, stander)
+                predecessor.duplicate(arrival.files, ghost.now.users.kept, watched)
             arrival.give_up()
             if ghost.now.kind != GhostKind.GHOST:
                 arrival.first.body = self._bodies.expect_in_place(
@@ -108,20 +108,20 @@ class InPlaceRestores:
             if was_stopped and not self._criu.was_stopped(arrival.pid, arrival.directory):
                 self._ghosts.resume([ghost.now.pid])
             await self._ghosts.send_home(ghost, arrival.move)
-            stood.called.set()
+            predecessor.called.set()
             self._kernel.hit("arrival-called", ghost.now.pid)
-            await arrival.wait_ready(stander.ended.wait(), self._locks)
+            await arrival.wait_ready(watched.ended.wait(), self._locks)
         except (OSError, SsiError) as error:
-            await _await_failure(arrival, stander)
+            await _await_failure(arrival, watched)
             if arrival.stage == ArrivalStage.BACK:
-                await wait_first([self._wait_back(was, stopped=was_stopped), stander.ended.wait()])
+                await wait_first([self._wait_back(was, stopped=was_stopped), watched.ended.wait()])
             elif arrival.given_up:
                 # The parent must see the process die.
-                stander.kill()
+                watched.kill()
             raise criu.CannotMove(f"the process {refusal}: {error}") from error
         finally:
-            stood.called.set()
-            stander.close()
+            predecessor.called.set()
+            watched.close()
 
     def _check_ghost(self, arrival: Arrival, ghost: Ghost) -> None:
         """Raise CannotMove unless the ghost can become the arriving process."""
@@ -144,39 +144,41 @@ class InPlaceRestores:
     async def _wait_back(self, ghost: Cell[Ghost], *, stopped: bool) -> None:
         """Wait until the process is a ghost again; stop the ghost if `stopped`."""
         await self._ghosts.wait_for(lambda: ghost.now.is_settled)
-        if stopped and ghost.now.kind is not GhostKind.REMNANT:  # nothing would continue it
+        if stopped and ghost.now.kind is not GhostKind.INTERMEDIATE:  # nothing would continue it
             await self._ghosts.stop_again(ghost)
 
     async def on_question(self, arrival: Arrival, question: Question, number: int) -> PluginAnswer:
         """Answer a ghost or parent proxy that is to become the process, or has failed to."""
-        stood = arrival.stood
-        if question == Question.HOME and stood and not number:  # only `restart` may name a PID
+        predecessor = arrival.predecessor
+        if (
+            question == Question.HOME and predecessor and not number
+        ):  # only `restart` may name a PID
             # A restore that failed before the fork's report would leave the fork behind.
-            await stood.called.wait()
+            await predecessor.called.wait()
             return make_criu(arrival.program, arrival.directory)
-        if question == Question.BACK and stood and arrival.stage < ArrivalStage.CONTINUES:
-            return await self._give_back(arrival, stood)
-        if question == Question.KEPT and stood and number in stood.kept:
-            return PluginAnswer(Verdict.CONTINUE, os.dup(stood.kept[number]))
+        if question == Question.BACK and predecessor and arrival.stage < ArrivalStage.CONTINUES:
+            return await self._give_back(arrival, predecessor)
+        if question == Question.KEPT and predecessor and number in predecessor.kept:
+            return PluginAnswer(Verdict.CONTINUE, os.dup(predecessor.kept[number]))
         return PluginAnswer(Verdict.REFUSED)
 
-    async def _give_back(self, arrival: Arrival, stood: Stood) -> PluginAnswer:
+    async def _give_back(self, arrival: Arrival, predecessor: Predecessor) -> PluginAnswer:
         """Return the answer that turns an unrestored process back into its ghost or proxy."""
         self._pagers.kill(arrival.move)
-        ghost = stood.ghost
+        ghost = predecessor.ghost
         if ghost:
             self._ghosts.take_back(ghost)
         if arrival.first.body:
             self._bodies.apply(arrival.first.body, on_drop)
             arrival.first.body = None
         if ghost is None:
-            assert stood.parent_proxy
-            listener = self._bodies.give_back(stood.parent_proxy)
+            assert predecessor.parent_proxy
+            listener = self._bodies.give_back(predecessor.parent_proxy)
             arrival.take_back()
-            return PluginAnswer(Verdict.STAND_IN, listener)
+            return PluginAnswer(Verdict.PARENT_PROXY, listener)
         arrival.take_back()
-        stood.refuse_descriptors(arrival.files)
-        return make_ghost(ghost.now.node, stood.kept)
+        predecessor.refuse_descriptors(arrival.files)
+        return make_ghost(ghost.now.node, predecessor.kept)
 
     # -- a parent proxy --------------------------------------------------------------------------
 
@@ -197,7 +199,7 @@ class InPlaceRestores:
             arrival.first.make_body(self._bodies), parent_proxy
         )
         arrival.give_up()
-        arrival.stood = Stood(parent_proxy=parent_proxy)
+        arrival.predecessor = Predecessor(parent_proxy=parent_proxy)
         joins = (
             not parent_proxy.now.leads and group != pid and self._kernel.session_of(pid) == session
         )
@@ -213,28 +215,28 @@ class InPlaceRestores:
             group=group if joins else STAYS,
             blocked=CHILD_SIGNAL,
         )
-        stander = self._criu.watch(pid)
+        watched = self._criu.watch(pid)
         try:
             with criu.opened(arrival.directory) as (fds, numbers):
                 await client.become(program, fds, numbers)
             await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
         except (OSError, SsiError) as error:
-            await _await_failure(arrival, stander)
+            await _await_failure(arrival, watched)
             if arrival.stage == ArrivalStage.BACK and (
                 again := parent_proxies.get(parent_proxy.now.id)
             ):
                 await parent_proxies.wait_for(lambda: again.now.is_settled)
             raise criu.CannotMove(f"the process cannot be restored: {error}") from error
         finally:
-            stander.close()
+            watched.close()
 
 
-async def _await_failure(arrival: Arrival, stander: Watched) -> None:
+async def _await_failure(arrival: Arrival, watched: Watched) -> None:
     """Wait a moment for an unrestored process to react to CRIU's exit.
 
     The process may treat that exit like any other failure.
     """
     if arrival.restorer and arrival.restorer.ended.is_set():
         await wait_at_most(
-            BACK_S, wait_first([arrival.wait(ArrivalStage.BACK), stander.ended.wait()])
+            BACK_S, wait_first([arrival.wait(ArrivalStage.BACK), watched.ended.wait()])
         )

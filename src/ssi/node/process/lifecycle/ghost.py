@@ -33,9 +33,9 @@ class GhostKind(enum.StrEnum):
 
     GHOST = "ghost"
     """A ghost process on the home node, which keeps the PID, the parent and the terminal."""
-    REMNANT = "remnant"
+    INTERMEDIATE = "remnant"
     """An intermediate ghost on another node that the process has left. It keeps the children."""
-    PLACEHOLDER = "placeholder"
+    CHILD_PROXY = "placeholder"
     """A child proxy, which represents a remote child of a local parent."""
 
 
@@ -217,7 +217,7 @@ class Ghost(TableEntry):
         return self.node if self.status is None and not self.over else 0
 
     @property
-    def is_keeper(self) -> bool:
+    def is_descriptor_holder(self) -> bool:
         """Whether this ghost only keeps descriptors for processes that its body left behind."""
         return self.kind is GhostKind.GHOST and (self.left_by >= 0 or self.users.ended)
 
@@ -229,7 +229,7 @@ class Ghost(TableEntry):
     @property
     def awaits_child(self) -> bool:
         """Whether this is a child proxy that has not been told of the real child's exit."""
-        return self.kind is GhostKind.PLACEHOLDER and self.lives and self.status is None
+        return self.kind is GhostKind.CHILD_PROXY and self.lives and self.status is None
 
     @property
     def known_end(self) -> int | None:
@@ -242,7 +242,7 @@ class Ghost(TableEntry):
 
     def stands_below(self, parent: int) -> bool:
         """Return whether this is a child proxy of `parent`."""
-        return self.kind is GhostKind.PLACEHOLDER and self.parent == parent and self.found_by != 0
+        return self.kind is GhostKind.CHILD_PROXY and self.parent == parent and self.found_by != 0
 
     def is_used_by(self, node: int) -> bool:
         """Return whether processes on `node` may use the ghost's descriptors."""
@@ -276,7 +276,7 @@ def _check_nodes(ghost: Ghost, boots: Boots | None) -> Ghost:
         if boots is not None and node not in boots:
             ghost = on_close(ghost, node, fd)
     ghost, has_died = ghost.follow(ghost.reporter, boots)
-    if ghost.kind is GhostKind.PLACEHOLDER and boots is not None:
+    if ghost.kind is GhostKind.CHILD_PROXY and boots is not None:
         return _seek(on_doubt(ghost) if has_died and ghost.tie is Tie.HOLDS else ghost)
     return on_node_lost(ghost) if has_died else ghost
 
@@ -325,8 +325,8 @@ def _send(ghost: Ghost) -> Ghost:
     if ghost.phase is GhostPhase.DEAD:
         notices: dict[GhostKind, Request[None]] = {
             GhostKind.GHOST: messages.KillBody(ghost.id),
-            GhostKind.REMNANT: messages.ChildrenLost(ghost.pid),
-            GhostKind.PLACEHOLDER: messages.ChildReaped(ghost.parent, ghost.pid),
+            GhostKind.INTERMEDIATE: messages.ChildrenLost(ghost.pid),
+            GhostKind.CHILD_PROXY: messages.ChildReaped(ghost.parent, ghost.pid),
         }
         send = Send(ghost.notify[0], notices[ghost.kind])
     elif ghost.lives and ghost.outbox:
@@ -386,7 +386,7 @@ def on_seen(ghost: Ghost, poll: Poll, sight: Sight) -> Ghost:
             return on_end(ghost)
     is_stopped = sight is Sight.STOPPED
     # A stopped process leaves a stopped intermediate ghost, which no report would continue.
-    if ghost.status is not None or (is_stopped and ghost.kind is GhostKind.REMNANT):
+    if ghost.status is not None or (is_stopped and ghost.kind is GhostKind.INTERMEDIATE):
         return ghost.do(Do.WAKE) if is_stopped else ghost
     return ghost if ghost.change is None else _follow_change(ghost, is_stopped=is_stopped)
 
@@ -397,7 +397,7 @@ def _follow_change(ghost: Ghost, *, is_stopped: bool) -> Ghost:
     if ghost.change == CONTINUED:
         runs = ghost.connected and not ghost.stops
         # A running child proxy may appear stopped to its parent (process/table/stops.py).
-        if is_stopped or (runs and ghost.kind is GhostKind.PLACEHOLDER):
+        if is_stopped or (runs and ghost.kind is GhostKind.CHILD_PROXY):
             return on_resume(followed)
         return followed if runs else ghost
     if is_stopped or ghost.stops:
@@ -441,7 +441,7 @@ def on_end(ghost: Ghost) -> Ghost:
     """The ghost's process has exited. If it was killed, the body is killed too."""
     if not ghost.lives:
         return ghost
-    if ghost.kind is GhostKind.PLACEHOLDER:
+    if ghost.kind is GhostKind.CHILD_PROXY:
         return _bury(ghost, GhostPhase.ZOMBIE).do(Do.AWAIT_REAPED)
     is_due = ghost.kind is GhostKind.GHOST and ghost.over
     return _bury(ghost, GhostPhase.DEAD, () if is_due else [ghost.node])
@@ -536,7 +536,7 @@ def on_users_end(ghost: Ghost, sender: int) -> Ghost:
 
 def _ask_alone(ghost: Ghost) -> Ghost:
     """Ask an unused intermediate ghost to report if it has no children either."""
-    is_unused = ghost.kind is GhostKind.REMNANT and ghost.users.gone
+    is_unused = ghost.kind is GhostKind.INTERMEDIATE and ghost.users.gone
     return _order(ghost, TellGhost(GhostOrder.REAP)) if is_unused else ghost
 
 
@@ -606,7 +606,7 @@ def on_alone(ghost: Ghost) -> Ghost:
 
 def on_body_end(ghost: Ghost) -> Ghost:
     """An intermediate ghost's body has exited. Only processes on its node lose descriptors."""
-    return ghost.do(Do.KILL) if ghost.kind is GhostKind.REMNANT else ghost
+    return ghost.do(Do.KILL) if ghost.kind is GhostKind.INTERMEDIATE else ghost
 
 
 def on_parent_move(ghost: Ghost, node: int) -> Ghost:
@@ -619,7 +619,7 @@ def on_parent_move(ghost: Ghost, node: int) -> Ghost:
 
 def on_claim(ghost: Ghost, parent: int, below: int, end: int | None = None) -> Ghost:
     """An arriving parent needs a child proxy: this intermediate ghost, or a future fork."""
-    ghost, kind = replace(on_doubt(ghost), former_end=end), GhostKind.PLACEHOLDER
+    ghost, kind = replace(on_doubt(ghost), former_end=end), GhostKind.CHILD_PROXY
     return replace(ghost, kind=kind, adopted=True, parent=parent, below=below, arrives=True)
 
 
@@ -661,4 +661,4 @@ def on_retire(ghost: Ghost, *, has_children: bool) -> Ghost:
     """
     if ghost.over or ghost.status is not None or (ghost.users.gone and not has_children):
         return on_kill(ghost)
-    return replace(ghost, kind=GhostKind.REMNANT, parent=0, below=0, arrives=False)
+    return replace(ghost, kind=GhostKind.INTERMEDIATE, parent=0, below=0, arrives=False)

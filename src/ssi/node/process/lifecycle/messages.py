@@ -233,7 +233,7 @@ class SeekChild(Request[Sighting], kind="child-seek"):
     known: Sighting | None = None
 
 
-class HeldChanged(Request[None], kind="held-changed"):
+class ReplacementChanged(Request[None], kind="held-changed"):
     """Tells all nodes of a replacement ghost's state change, as any may have its child proxy."""
 
     pid: Pid

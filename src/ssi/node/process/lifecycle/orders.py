@@ -69,7 +69,7 @@ class GhostReport(enum.IntEnum):
     RESULT = 2
     SIGNAL = 3
     ORPHAN = 4
-    KEEPER = 5
+    DESCRIPTOR_HOLDER = 5
     CHILD = 6
     ALONE = 7
     AWAKE = 8

@@ -125,7 +125,7 @@ class ExitWatcher:
             return Sighting(Clue.EXISTS)
         if key in self._watched:
             return self._look_at_living(parent, self._watched[key])
-        if (status := self._ghosts.held_ends.get(pid)) is not None:
+        if (status := self._ghosts.replacement_ends.get(pid)) is not None:
             return Sighting(Clue.ENDED, status)
         return Sighting(Clue.NONE, moves=self._moved.count(pid))
 

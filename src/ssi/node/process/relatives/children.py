@@ -77,7 +77,7 @@ class Relatives:
             messages.ChildChanged.answered_by(self._answer_state),
             messages.ChildReaped.answered_by(self._answer_reaped),
             messages.ParentEnded.answered_by(self._answer_orphan),
-            messages.HeldChanged.answered_by(self._answer_held),
+            messages.ReplacementChanged.answered_by(self._answer_replacement),
         )
 
     # -- a parent that leaves --------------------------------------------------------------------
@@ -87,7 +87,7 @@ class Relatives:
         found = []
         for pid in self._kernel.list_children(parent):
             ghost = self._ghosts.find(pid)
-            away = ghost is not None and ghost.now.kind == GhostKind.PLACEHOLDER
+            away = ghost is not None and ghost.now.kind == GhostKind.CHILD_PROXY
             node = ghost.now.reporter if ghost and away else self.locator.node
             status = ghost.now.known_end if ghost and away else None
             group, session = self._kernel.group_of(pid), self._kernel.session_of(pid)
@@ -227,7 +227,7 @@ class Relatives:
                 await self._reap(above, children)
             await wait_until(lambda: not any(map(kernel.exists, present)), timeout_s=REAPED_S)
         # An intermediate ghost exits with its last child.
-        if above and children and above.now.kind is GhostKind.REMNANT and above.now.users.gone:
+        if above and children and above.now.kind is GhostKind.INTERMEDIATE and above.now.users.gone:
             await wait_until(lambda: not self._is_left(first), timeout_s=REAPED_S)
 
     def _is_left(self, pid: int) -> bool:
@@ -243,7 +243,7 @@ class Relatives:
         ghost = self._ghosts.find(pid)
         if ghost is None or not ghost.now.body_node:
             return False
-        if ghost.now.is_keeper:
+        if ghost.now.is_descriptor_holder:
             return True
         return not (await self.rpc.ask_or(ghost.now.node, Locate(pid), NOBODY)).error
 
@@ -251,7 +251,7 @@ class Relatives:
     async def _awake(self, ghost: Cell[Ghost]) -> AsyncIterator[None]:
         """Wake the ghost of a stopped body within the context, so that it handles requests."""
         pid = ghost.now.pid
-        is_stopped = ghost.now.kind is not GhostKind.REMNANT and self._kernel.is_stopped(pid)
+        is_stopped = ghost.now.kind is not GhostKind.INTERMEDIATE and self._kernel.is_stopped(pid)
         if is_stopped:
             self._kernel.wake(pid)
         yield
@@ -291,7 +291,7 @@ class Relatives:
             away.append(dataclasses.replace(child, node=source) if is_lost else child)
         self._settled[parent] = asyncio.Event()
         for child in here:
-            if (ghost := self._ghosts.find(child.pid)) and ghost.now.kind == GhostKind.REMNANT:
+            if (ghost := self._ghosts.find(child.pid)) and ghost.now.kind == GhostKind.INTERMEDIATE:
                 # The child has migrated, and the parent will wait for its intermediate ghost.
                 self._ghosts.apply(ghost, life.on_claim, parent, child.node, child.status)
         for child in away:
@@ -353,7 +353,7 @@ class Relatives:
             self._ghosts.apply(ghost, life.on_parent_move, request.node)
 
     async def _answer_reaped(self, request: messages.ChildReaped, call: Call) -> None:
-        self._ghosts.held_ends.forget(request.pid)
+        self._ghosts.replacement_ends.forget(request.pid)
         if ghost := self._ghost_of(request.parent, call):
             self._ghosts.apply(ghost, life.on_reap, request.pid)
             await self._ghosts.settle(ghost)
@@ -369,19 +369,19 @@ class Relatives:
 
     # -- a replacement ghost, which is not a child of its parent's ghost -------------------------
 
-    async def report_held(self, pid: int, status: int) -> None:
+    async def report_replacement(self, pid: int, status: int) -> None:
         """Report a replacement ghost's change to all nodes, as any may have its child proxy."""
         if is_final(status):
-            self._ghosts.held_ends.put(pid, status)
-        request = messages.HeldChanged(pid, status)
+            self._ghosts.replacement_ends.put(pid, status)
+        request = messages.ReplacementChanged(pid, status)
         await asyncio.gather(*(self.rpc.tell(one, request) for one in self.rpc.others))
 
-    async def _answer_held(self, request: messages.HeldChanged, call: Call) -> None:
+    async def _answer_replacement(self, request: messages.ReplacementChanged, call: Call) -> None:
         pid = request.pid
         if (ghost := self._ghosts.find(pid)) and (settled := self._settled.get(ghost.now.parent)):
             await settled.wait()
             ghost = self._ghosts.find(pid)
-        if ghost and ghost.now.kind == GhostKind.PLACEHOLDER and ghost.now.below == call.node:
+        if ghost and ghost.now.kind == GhostKind.CHILD_PROXY and ghost.now.below == call.node:
             self._ghosts.apply(ghost, life.on_status, request.status)
             await self._ghosts.follow_change(ghost)
 

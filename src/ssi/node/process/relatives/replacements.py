@@ -33,7 +33,7 @@ logger = logging.getLogger(__name__)
 _ALL_SIGNALS = 2**64 - 1
 PREFIX = "ghost."
 """The prefix of a replacement ghost's key in the launcher."""
-REMNANT = "remnant."
+INTERMEDIATE_PREFIX = "remnant."
 """The prefix for a recreated intermediate ghost, whose exit is not the exit of its body."""
 MOVES_S = 20.0
 """How long the listing of bodies waits for a migration, which delays the other bodies' ghosts."""
@@ -107,7 +107,7 @@ class ReplacementGhosts:
     async def _start(self, new: life.Ghost, uid: int, fds: Mapping[int, int]) -> None:
         """Start a replacement ghost, unless a ghost with its ID or PID exists."""
         ghosts, pid, node = self._ghosts, new.pid, new.node
-        key = (REMNANT if new.kind is life.GhostKind.REMNANT else PREFIX) + new.id
+        key = (INTERMEDIATE_PREFIX if new.kind is life.GhostKind.INTERMEDIATE else PREFIX) + new.id
 
         def is_dismissed() -> bool:
             former = ghosts.get(new.id)
@@ -118,7 +118,7 @@ class ReplacementGhosts:
         # The failed arrival of a process tree may have just killed the former ghost.
         await wait_until(lambda: not is_dismissed(), timeout_s=REAPED_S)
         if not ghosts.get(new.id) and not ghosts.find(pid):
-            ghosts.held_ends.forget(pid)
+            ghosts.replacement_ends.forget(pid)
             ghost = ghosts.add(new)
             # A signal for the body must not kill a ghost that is still starting.
             argv = [PROGRAM, str(node), "its-command"]
@@ -142,7 +142,9 @@ class ReplacementGhosts:
     def _on_restart(self) -> None:
         """Watch the replacement ghosts of an earlier ssid."""
         for key in self._launcher.keys:
-            if key.startswith((PREFIX, REMNANT)) and (job := self._launcher.job_of(key)):
+            if key.startswith((PREFIX, INTERMEDIATE_PREFIX)) and (
+                job := self._launcher.job_of(key)
+            ):
                 self._tasks.spawn(self._watch(key, job[0]))
 
     def _on_change(self, key: str, status: int) -> None:
@@ -151,7 +153,7 @@ class ReplacementGhosts:
 
     async def _report(self, pid: int, status: int) -> None:
         async with self._in_order:
-            await self._relatives.report_held(pid, status)
+            await self._relatives.report_replacement(pid, status)
 
     async def _watch(self, key: str, pid: int) -> None:
         """Report the exit of a replacement ghost, or of the body that has returned in its place."""
@@ -159,6 +161,6 @@ class ReplacementGhosts:
         status = await self._launcher.wait(key)
         self._watched.discard(pid)
         if key.startswith(PREFIX) and pid not in self._ghosts.dismissed:
-            await self._relatives.report_held(pid, status)
+            await self._relatives.report_replacement(pid, status)
         self._ghosts.dismissed.discard(pid)
         self._launcher.forget(key)

@@ -98,17 +98,17 @@ class SignalMain(Request[None], kind="main-signal"):
 
 
 def _find_main(pids: Collection[int], skipped: Collection[int], wanted: int) -> int:
-    lineage = {}
+    stats = {}
     for pid in pids:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             if not is_ending(pid):
-                lineage[pid] = read_stat(pid)
+                stats[pid] = read_stat(pid)
     found = (
         pid
-        for pid, fields in lineage.items()
-        if pid not in skipped and (pid == wanted if wanted else int(fields[PARENT]) not in lineage)
+        for pid, fields in stats.items()
+        if pid not in skipped and (pid == wanted if wanted else int(fields[PARENT]) not in stats)
     )
-    return min(found, key=lambda pid: int(lineage[pid][START]), default=0)
+    return min(found, key=lambda pid: int(stats[pid][START]), default=0)
 
 
 def _read_exit(process: ServiceProcess, pidfd: int) -> int | None:
@@ -250,7 +250,7 @@ class ServiceSupervisor:
         pids.discard(request.choice.leader)
         # The ghost on the home node represents a process that has migrated.
         locator = self._locator
-        away = (one.pid for one in locator.ghosts if one.body_node and not one.is_keeper)
+        away = (one.pid for one in locator.ghosts if one.body_node and not one.is_descriptor_holder)
         homes = {pid for pid in away if origin_of(pid) == node}
         skipped = (locator.hidden | {body.pid for body in locator.bodies.all}) - homes
         pid = await by_own_thread(lambda: _find_main(pids, skipped, request.pid))

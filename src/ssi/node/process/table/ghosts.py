@@ -76,7 +76,7 @@ class Ghosts(Driver[Ghost]):
         self._results: dict[int, tuple[int, bytes]] = {}
         self.lost = Recent(self._directory.with_name("lost-bodies"))
         """The start times of the ghosts whose bodies have died with their nodes."""
-        self.held_ends = Recent(self._directory.with_name("held-ends"))
+        self.replacement_ends = Recent(self._directory.with_name("held-ends"))
         """The wait statuses of replacement ghosts, for parents that migrate before reaping them."""
         self.dismissed: set[int] = set()
         """The replacement ghosts whose exit does not mean that their bodies have exited."""
@@ -172,12 +172,12 @@ class Ghosts(Driver[Ghost]):
             self.apply(
                 ghost, life.on_connect, ghost.now.start_time or self._kernel.start_of(ghost.now.pid)
             )
-            is_intermediate = ghost.now.kind is life.GhostKind.REMNANT
+            is_intermediate = ghost.now.kind is life.GhostKind.INTERMEDIATE
             if is_intermediate and not self._kernel.list_children(request.pid):
                 self.apply(ghost, life.on_alone)  # the report has gone to an earlier ssid
             # A parent that exited during its child's migration did not notify the child proxy.
             if (
-                ghost.now.kind is life.GhostKind.PLACEHOLDER
+                ghost.now.kind is life.GhostKind.CHILD_PROXY
                 and self._kernel.parent_of(request.pid) == 1
             ):
                 self.on_orphan(ghost)
@@ -197,14 +197,14 @@ class Ghosts(Driver[Ghost]):
                 self.changes.notify()
             case GhostReport.AWAKE:
                 self.apply(ghost, life.on_awake, number)
-            case GhostReport.KEEPER:
+            case GhostReport.DESCRIPTOR_HOLDER:
                 self._kernel.hit("ghost-kept")
                 self._pass_to(ghost, result, uid)
             case GhostReport.SIGNAL:
                 # The ghost of an older root image does not number its signals.
                 once = number or secrets.randbits(63)
                 self.apply(ghost, life.on_signal, once, parse_signal(data))
-            case GhostReport.ORPHAN if ghost.now.kind is life.GhostKind.PLACEHOLDER:
+            case GhostReport.ORPHAN if ghost.now.kind is life.GhostKind.CHILD_PROXY:
                 self.on_orphan(ghost)
             case GhostReport.ORPHAN:
                 self.apply(ghost, life.on_orphan, self._kernel.read_shown_parent(ghost.now.pid))
@@ -231,7 +231,7 @@ class Ghosts(Driver[Ghost]):
         try:
             start_time = self._kernel.start_of(pid)
             if self.find(pid) or self._kernel.read_caller(pid).uids[1] != uid:
-                raise ProtocolError(f"{pid} as the keeper of {ghost.now.pid}")
+                raise ProtocolError(f"{pid} as the descriptor holder of {ghost.now.pid}")
         except (OSError, ValueError, IndexError):
             return  # the fork has just exited
         # The I/O proxy takes the descriptors as root, so the fork must run the ghost's program.
@@ -289,10 +289,10 @@ class Ghosts(Driver[Ghost]):
 
     def take_back(self, ghost: Cell[Ghost]) -> None:
         """Restore the earlier record of a ghost that has failed to become its body."""
-        if keeper := self.get(ghost.now.id):
-            self.apply(keeper, life.on_forget)
-            if keeper.now.pid != ghost.now.pid:
-                self._act(keeper, Do.KILL)
+        if holder := self.get(ghost.now.id):
+            self.apply(holder, life.on_forget)
+            if holder.now.pid != ghost.now.pid:
+                self._act(holder, Do.KILL)
         self._enter(ghost)
 
     def release(self, needy: Collection[int]) -> None:

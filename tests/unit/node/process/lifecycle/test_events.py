@@ -88,7 +88,7 @@ def test_a_placeholder_of_a_dead_node_ends_only_after_its_parents_restore():
 
 
 def test_a_reaped_placeholder_is_reported_to_the_childs_node_and_to_its_home():
-    table = connect(kind=ghost.GhostKind.PLACEHOLDER, parent=PID - 1, below=2)
+    table = connect(kind=ghost.GhostKind.CHILD_PROXY, parent=PID - 1, below=2)
     assert Do.AWAIT_REAPED in table.take(ghost.on_end)
     (first,) = table.ask(ghost.on_reaped, 3)
     (second,) = table.ask(ghost.on_answer, first, None)

@@ -24,7 +24,7 @@ def test_the_record_goes_and_the_process_stays(tmp_path, name, body):
         apply=lambda one, event, **how: phases.append(event(one.now, **how).phase)
     )
     with subprocess.Popen([tmp_path / name], stdin=subprocess.PIPE) as process:
-        unborn = Ghost("a", process.pid, 2, 0, kind=GhostKind.PLACEHOLDER, users=Users(ended=True))
+        unborn = Ghost("a", process.pid, 2, 0, kind=GhostKind.CHILD_PROXY, users=Users(ended=True))
         Relatives._retire(
             SimpleNamespace(_ghosts=ghosts, locator=locator, _kernel=LocalKernel()), Cell(unborn)
         )
