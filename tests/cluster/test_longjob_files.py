@@ -227,7 +227,7 @@ def test_a_job_changes_nothing_after_its_keeper_was_killed(cluster):
     job = LongJob(cluster, script, every="1h")
     job.save_now()
     wait_until(lambda: job.try_run(2, "pgrep -x sleep").status == 0, "the job runs")
-    job.run(2, f"pkill -KILL -f 'longjob[.]keeper {job.directory}/'")
+    job.run(2, f"pkill -KILL -f 'longjob[.]runner {job.directory}/'")
     job.run(2, "longjob --stop job; longjob --resume job")
     assert finish_resumed(job) == "kept\n"
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The command `longjob`, which creates, shows, stops and resumes long jobs.
 
-The job itself runs under the job runner (keeper.py), which keepalive starts.
+The job itself runs under the job runner (runner.py), which keepalive starts.
 """
 
 from __future__ import annotations

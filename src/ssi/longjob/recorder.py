@@ -66,7 +66,7 @@ class OpenFile(Record):
 class Observer(Protocol):
     """Notices other processes' changes to the recorded paths."""
 
-    def is_keepers(self, path: str) -> bool:
+    def is_runners_file(self, path: str) -> bool:
         """Return whether a file belongs to the job runner, although a descendant changes it."""
 
     def watch_changes(self, path: str) -> bool:
@@ -192,7 +192,7 @@ class Recorder:
 
     def _is_ignored(self, path: str) -> bool:
         is_special = path.startswith(_NO_FILES) and not path.startswith(_SHARED_MEMORY)
-        return is_special or self._observer.is_keepers(path)
+        return is_special or self._observer.is_runners_file(path)
 
     def _is_new(self, path: str, status: os.stat_result) -> bool:
         is_file = not stat.S_ISDIR(status.st_mode)

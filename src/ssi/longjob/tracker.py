@@ -184,7 +184,7 @@ class Tracker:
             self._on_loss(str(error))
         return EVERYTHING
 
-    def is_keepers(self, path: str) -> bool:
+    def is_runners_file(self, path: str) -> bool:
         return path in self._inputs or f"{path}.".startswith(f"{self._fresh}.")
 
     def watch_changes(self, path: str) -> bool:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A shared file gets each line of a job once, wherever the keeper dies."""
+"""A shared file gets each line of a job once, wherever the job runner dies."""
 
 import contextlib
 import itertools

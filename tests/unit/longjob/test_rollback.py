@@ -40,7 +40,7 @@ class Job:
         self.journal.create()
         self.recorder, self.covered, self.can_watch = None, {}, True
 
-    def is_keepers(self, _):
+    def is_runners_file(self, _):
         return False
 
     def watch_changes(self, _):

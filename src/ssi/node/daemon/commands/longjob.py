@@ -20,11 +20,12 @@ from ssi.node.migration.checkpoint.permissions import check_can_restore
 from ssi.node.process.local.confinement import find_for_start
 from ssi.node.services.keepalive.config import LOGS
 from ssi.node.services.keepalive.listing import dump_slot
-from ssi.node.services.keepalive.longjobs import ANSWER_S, AskKeeper, FetchRequest, GiveAnswer
+from ssi.node.services.keepalive.longjobs import ANSWER_S, AskRunner, FetchRequest, GiveAnswer
 from ssi.node.services.keepalive.registry import Registry
 from ssi.node.userland.accounts import find_account
 
-KEEPER = "/usr/lib/ssi/longjob-keeper"
+RUNNER = "/usr/lib/ssi/longjob-keeper"
+"""The job runner. keepalive has stored this path with each job, so it cannot change."""
 MOST_JOBS = 20
 USERS_SHARE = 0.75
 """The limits on the slots of one user and of all users, because root needs some too."""
@@ -63,14 +64,14 @@ async def _add(call: Invocation, registry: Registry, name: str) -> None:
     request, user = call.request, str(call.request.uid)
     caller = request.read_caller()
     await _check_gains_nothing(call, caller)
-    jobs = [one for one in registry.now.programs.values() if (one.path, one.user) == (KEEPER, user)]
+    jobs = [one for one in registry.now.programs.values() if (one.path, one.user) == (RUNNER, user)]
     if request.uid and len(jobs) >= MOST_JOBS:
         raise SsiError(f"you already have {len(jobs)} long jobs, which is the limit for one user")
     if request.uid and len(registry.now.slots) >= registry.now.most * USERS_SHARE:
         raise SsiError("the remaining keepalive slots are reserved for root")
     program = KeptProgram(
         name,
-        KEEPER,
+        RUNNER,
         (call.options.directory,),
         user,
         str(request.gid),
@@ -95,7 +96,7 @@ async def _converse(call: Invocation, job: Instance) -> dict[str, str]:
         return {"wanted": await ask(FetchRequest(name))}
     if verb == "answer":
         await ask(GiveAnswer(name, call.options.refusal))
-    elif verb == "stop" and (refusal := await ask(AskKeeper(name, "save"))):
+    elif verb == "stop" and (refusal := await ask(AskRunner(name, "save"))):
         return {"refusal": refusal}
     return {}
 

@@ -68,7 +68,7 @@ class Drain:
         self._space = space
         self._leveller = leveller
         self._survey = Survey(cluster, space)
-        self._keepers = longjobs.Keepers(cluster, ics)
+        self._job_runners = longjobs.JobRunners(cluster, ics)
         self._turn = asyncio.Lock()
         cluster.before_up.insert(0, functools.partial(restore_cordons, cluster))
         ics.serve(DrainNode.answered_by(self._answer))
@@ -186,7 +186,7 @@ class Drain:
         unsaved = {}
         for job in longjobs.list_jobs(self._cluster.state, self._node):
             if item := next((leaving[run] for run in leaving if run.name == job.slot.name), None):
-                if refusal := await self._keepers.ask(job.program.name, wanted):
+                if refusal := await self._job_runners.ask(job.program.name, wanted):
                     reason = f"it cannot be saved: {refusal}"
                     unsaved[job.slot.name] = DrainItem(Fate.BLOCKS, item.kind, item.name, reason)
                 elif wanted == "save":

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Sends requests to the job runners of long jobs (ssi.longjob.keeper), which may refuse them.
+"""Sends requests to the job runners of long jobs (ssi.longjob.runner), which may refuse them.
 
 A job runner is a user's process, so ssid only signals it. The runner then fetches the request and
 sends its answer with the node command longjob-slot.
@@ -44,7 +44,7 @@ that the job is about to start a command whose changes the runner cannot see.
 """
 
 
-class AskKeeper(Request[str], kind="longjob-ask"):
+class AskRunner(Request[str], kind="longjob-ask"):
     """Passes a request to a job runner on the receiving node. The answer is a refusal, or empty."""
 
     program: str
@@ -79,7 +79,7 @@ async def before_remote_command(cluster: Cluster, ics: Ics, pid: int) -> None:
     mark = read_mark(pid)
     for job in list_jobs(cluster.state, cluster.node) if mark else ():
         if mark and mark.lineage == lineage_of(Kind.SLOT, job.slot.name):
-            request = AskKeeper(job.program.name, "elsewhere")
+            request = AskRunner(job.program.name, "elsewhere")
             if refusal := await ics.ask(cluster.node, request, timeout_s=ANSWER_S):
                 raise SsiError(f"{describe(job.program)}: {refusal}")
 
@@ -88,7 +88,7 @@ async def list_unsavable(state: State, ics: Ics, node: int = 0) -> list[str]:
     """Return a sentence for each long job that cannot be saved now; by default of all nodes."""
 
     async def check(job: Instance) -> str:
-        request = AskKeeper(job.program.name, "check")
+        request = AskRunner(job.program.name, "check")
         with contextlib.suppress(SsiError):  # a busy job runner must not delay a shutdown
             if refusal := await ics.ask(job.run.node, request, timeout_s=CHECK_S):
                 return f"{describe(job.program)} cannot be saved: {refusal}"
@@ -107,7 +107,7 @@ class _Pending:
     answered: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
 
 
-class Keepers:
+class JobRunners:
     """Passes requests to this node's job runners, one at a time for each runner."""
 
     def __init__(self, cluster: Cluster, ics: Ics) -> None:
@@ -115,7 +115,7 @@ class Keepers:
         self._pending: dict[str, _Pending] = {}
         self._turns: weakref.WeakValueDictionary[str, asyncio.Lock] = weakref.WeakValueDictionary()
         ics.serve(
-            AskKeeper.answered_by(self._answer_ask),
+            AskRunner.answered_by(self._answer_ask),
             FetchRequest.answered_by(self._answer_fetch),
             GiveAnswer.answered_by(self._take_answer),
         )
@@ -144,7 +144,7 @@ class Keepers:
         jobs = list_jobs(self._cluster.state, self._cluster.node)
         return next((one for one in jobs if one.program.name == program), None)
 
-    async def _answer_ask(self, request: AskKeeper, _: Call) -> str:
+    async def _answer_ask(self, request: AskRunner, _: Call) -> str:
         return await self.ask(request.program, request.wanted)
 
     async def _answer_fetch(self, request: FetchRequest, _: Call) -> str:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""keeper DIRECTORY: the job runner, which starts or resumes a long job and checkpoints it.
+"""runner DIRECTORY: the job runner, which starts or resumes a long job and checkpoints it.
 
 keepalive runs one job runner per job in the cluster, and first kills all processes that a former
 runner has left. The runner may die at any step, so it keeps all its state in the directory. A
@@ -55,7 +55,7 @@ def _list_restored(head: Head, rollback: Rollback | None) -> list[str]:
     return list(filter(rollback.restores, head.paths)) if rollback else []
 
 
-class Keeper:
+class JobRunner:
     """The job runner for one job on this node. The methods raise OSError and SsiError."""
 
     def __init__(self, directory: JobDirectory) -> None:
@@ -440,7 +440,7 @@ def main() -> int:
     directory = JobDirectory(Path(sys.argv[1]))
     try:
         if directory.job.exists():
-            Keeper(directory).run()
+            JobRunner(directory).run()
         else:
             directory.ask_slot("forget")
     except (OSError, SsiError) as error:
