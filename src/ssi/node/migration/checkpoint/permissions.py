@@ -24,7 +24,7 @@ from ssi.node.migration.checkpoint.saved import SavedProcess
 from ssi.node.migration.criu.criu import OWN_FILES, CannotMove
 from ssi.node.migration.criu.privileges import find_dropped
 from ssi.node.migration.files.usedfiles import NamedFile, UsedFiles
-from ssi.node.userland.processes import in_userland
+from ssi.node.userland.inside import in_userland
 from ssi.node.userland.rootfiles import identify
 
 RLIM_NLIMITS = 16
