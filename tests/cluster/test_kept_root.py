@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from ssi.common.tools import BIN
 from support.clusters import Cluster, Images, Ssi, make_home, started
 from support.person import Person
 
@@ -71,6 +72,16 @@ def test_it_gets_the_programs_and_keeps_what_people_wrote(ssi: Ssi) -> None:
     assert seen.split("\n") == ["mine", "mine", "# mine", "1", "1", "5755", ""]
     ssi("stop")
     assert "updated" not in ssi.try_("start", "1").err, "once is enough"
+
+
+def test_a_given_ramdisk_refuses_a_root_disk_with_older_programs(ssi: Ssi) -> None:
+    ssi("start", "1")
+    Cluster(ssi, 10001, 1).run(1, "mv", BIN, "/root")
+    ssi("stop")
+    ramdisk = shutil.copy(ssi.images.ramdisk, ssi.person.home / "own-ramdisk")
+    refused = ssi.try_("start", "1", "-i", str(ramdisk))
+    assert refused.status == 1, refused
+    assert "run `ssi start` without -i" in refused.err
 
 
 def test_the_unit_of_autostart_stops_and_starts_its_cluster(ssi):

@@ -30,7 +30,7 @@ from ssi.node.base.peer import read_peer
 from ssi.node.base.pids import is_in_use
 from ssi.node.base.processes import is_ending, reap, start_process
 from ssi.node.base.smallfiles import closing_fd
-from ssi.node.base.usage import RUSAGE, Usage, parse_usage
+from ssi.node.base.usage import Usage, parse_usage
 from ssi.node.base.waiting import wait_until
 from ssi.node.userland.root import SYSROOT, USERLAND
 
@@ -484,9 +484,7 @@ class Launcher:
             return
         kind, name, pid, status = _REPLY.unpack_from(data)
         key = name.rstrip(b"\0").decode()
-        # The launcher of an older root image reports no usage.
-        usage = data[_REPLY.size :].ljust(RUSAGE.size, b"\0")
-        self._on_reply(_Reply(kind), key, pid, status, fds, usage)
+        self._on_reply(_Reply(kind), key, pid, status, fds, data[_REPLY.size :])
         self._changes.notify()
 
     def _on_reply(

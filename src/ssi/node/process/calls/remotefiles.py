@@ -40,8 +40,6 @@ OR_OWN = b"own\0"
 
 If the ghost knows no such group, it gives the terminal to its own group.
 """
-UNKNOWN = {-errno.ESRCH, -errno.EPERM}
-"""The answers of a ghost of an older version, which does not know OR_OWN."""
 
 MAX_READ = 64 * 1024
 """The most bytes that ssid reads for a caller in one call."""
@@ -187,10 +185,9 @@ class RemoteFiles(Owner):
             return result
         lends = command == TIOCSPGRP and has_members(*_PID.unpack(data))
         result = await self._set(wanted, functools.partial(send, data + OR_OWN if lends else data))
-        if not lends or result.value not in {0, *UNKNOWN}:
-            return result
-        self._bodies.apply(body, on_lend, _PID.unpack(data)[0])
-        return Result(0)
+        if lends and result.value == 0:
+            self._bodies.apply(body, on_lend, _PID.unpack(data)[0])
+        return result
 
     async def _set(self, wanted: DeviceCall, send: Callable[[int], Awaitable[Result]]) -> Result:
         """Execute an ioctl that stops a caller in the background.

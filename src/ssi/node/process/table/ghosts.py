@@ -14,7 +14,6 @@ import dataclasses
 import errno
 import itertools
 import os
-import secrets
 import signal
 from collections.abc import Callable, Collection, Iterable
 
@@ -201,9 +200,7 @@ class Ghosts(Driver[Ghost]):
                 self._kernel.hit("ghost-kept")
                 self._pass_to(ghost, result, uid)
             case GhostReport.SIGNAL:
-                # The ghost of an older root image does not number its signals.
-                once = number or secrets.randbits(63)
-                self.apply(ghost, life.on_signal, once, parse_signal(data))
+                self.apply(ghost, life.on_signal, number, parse_signal(data))
             case GhostReport.ORPHAN if ghost.now.kind is life.GhostKind.CHILD_PROXY:
                 self.on_orphan(ghost)
             case GhostReport.ORPHAN:
