@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The messages of the control channel and of the fence agent (docs/internals/protocol.md).
 
-A supervisor may boot an older ramdisk, so kinds and field names must not change, and a new field
-needs a default.
+`ssi start -i`, or a clone with outdated images, can boot a ramdisk of another version. The
+supervisor refuses such a node by the version in its `Hello`.
 """
 
 from __future__ import annotations
@@ -13,6 +13,9 @@ from typing import Annotated, Literal
 from ssi.common.nodes import MAX_NODE, NodeNumber
 from ssi.common.tagged import Tagged
 from ssi.common.wire import Record
+
+CHANNEL_VERSION = 1
+"""Raise it when a ramdisk and a supervisor can only work together if both have a change."""
 
 PhaseName = Literal[
     "booting", "init", "ring", "locks", "mounted", "ready", "stopping", "leaving", "left"
@@ -31,6 +34,8 @@ class Hello(Tagged, kind="hello"):
     node: NodeNumber
     restarted: bool
     boot: str
+    version: int = 0
+    """The node's CHANNEL_VERSION. The ramdisks before version 1 send none."""
 
 
 class PhaseReached(Tagged, kind="phase"):
@@ -89,8 +94,7 @@ class Log(Tagged, kind="log"):
 class Director(Tagged, kind="director"):
     """The node receives outside traffic for these cluster addresses."""
 
-    addresses: Sequence[str] | None = None
-    """None from an older ramdisk, which has a single address."""
+    addresses: Sequence[str]
 
 
 class Trouble(Tagged, kind="trouble"):

@@ -183,6 +183,19 @@ async def test_a_cluster_grows_without_a_joiner_that_fails(world):
     assert not any(node.has_left for node in world.latest.values())
 
 
+@simulated
+async def test_a_ramdisk_of_another_version_is_refused(world):
+    await start(world, 1)
+    adding = world.ask(Add([2]))
+    await wait_stage(world, 2, Stage.BOOTING)
+    node = world.latest[2]
+    node.is_harmed = True
+    node.virtual.line.feed({"is": "hello", "node": 2, "restarted": False, "boot": node.boot})
+    await world.wait(adding.done, "the start does not end")
+    assert "the ramdisk is from another version" in str(adding.result())
+    await world.wait_whole(1)
+
+
 # -- splits and silence ----------------------------------------------------------------------------
 
 

@@ -13,7 +13,7 @@ from ssi.host.cluster import requests as r
 from ssi.host.net.faults import Heal
 
 LINES = {
-    m.Hello(1, False, "b"): '"is":"hello","node":1,"restarted":false,"boot":"b"',
+    m.Hello(1, False, "b", 1): '"is":"hello","node":1,"restarted":false,"boot":"b","version":1',
     m.PhaseReached("ring", 1.5): '"is":"phase","name":"ring","uptime":1.5',
     m.PhaseReached("left"): '"is":"phase","name":"left"',
     m.RingChanged(4, True, (1,)): '"is":"view","ring":4,"quorate":true,"members":[1]',
@@ -35,7 +35,6 @@ LINES = {
     m.Going("halt"): '"is":"going","how":"halt"',
     m.Log(1, 2, "ssid", "x"): '"is":"log","time":1,"view":2,"source":"ssid","text":"x"',
     m.Director(()): '"is":"director","addresses":[]',
-    m.Director(): '"is":"director"',
     m.Trouble("x"): '"is":"trouble","text":"x"',
     m.Heartbeat(()): '"is":"health","failures":[]',
     m.Dying("x"): '"is":"dying","why":"x"',

@@ -16,7 +16,15 @@ import time
 from functools import partial
 
 from ssi.common.errors import SsiError
-from ssi.common.hostmessages import ConsoleSize, Going, Hello, Key, PhaseReached, Trouble
+from ssi.common.hostmessages import (
+    CHANNEL_VERSION,
+    ConsoleSize,
+    Going,
+    Hello,
+    Key,
+    PhaseReached,
+    Trouble,
+)
 from ssi.node.base import health, heap, watchdog
 from ssi.node.base.controlchannel import ControlChannel, open_raw, wrap_line
 from ssi.node.base.libc import LIBC
@@ -108,7 +116,7 @@ async def run(
     _rename()
     host = ControlChannel(await wrap_line(open_raw(settings.line)))
     boot_id = BOOT_ID.read_text().strip()
-    host.send(Hello(settings.node, restarted, boot_id))
+    host.send(Hello(settings.node, restarted, boot_id, CHANNEL_VERSION))
     log.open([HostLog(host)])
     async with health.logging_end(host), asyncio.TaskGroup() as group:
         members = Members(settings.node, host, corosync_fd)

@@ -24,6 +24,11 @@ logger = logging.getLogger(__name__)
 
 DRAIN_S = 1.0
 
+OTHER_VERSION = (
+    "the ramdisk is from another version of ssi; run `ssi build all`, and start the cluster "
+    "without -i or INITRD"
+)
+
 
 class ControlChannels:
     """Dispatches the nodes' messages to the state machine, or to the handlers in `chores`."""
@@ -100,6 +105,9 @@ class ControlChannels:
     def _on_hello(self, hello: Hello, node: LiveNode) -> None:
         if hello.node != node.number:
             raise ProtocolError("the hello message contains another node's number")
+        if hello.version != hostmessages.CHANNEL_VERSION:
+            self._apply(life.on_dying, node.member, OTHER_VERSION)
+            return
         if not hello.restarted:
             self.on_boot(node)
         self._apply(reports.on_hello, node.member, hello)

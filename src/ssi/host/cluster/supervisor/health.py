@@ -21,7 +21,7 @@ class Health:
 
     def __init__(self) -> None:
         self._heard_s: float | None = None
-        """None before the first report; a ramdisk of an older version sends no reports."""
+        """None before the first report."""
         self._failures: list[str] = []
         self._restarts_s: collections.deque[float] = collections.deque(maxlen=100)
 

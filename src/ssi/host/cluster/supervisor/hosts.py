@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mappi
 from functools import partial
 from pathlib import Path
 
-from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.mirrordisk import STORAGE_NODES
 from ssi.host.build.ext4 import make_ext4
@@ -297,6 +296,4 @@ class Hosts:
             yield f"{changes.PARAMETER}={self._root}"
         if self._volumes:
             yield f"ssi.volumes={render_targets(self._volumes)}"
-        # A ramdisk of an older version does not know the parameter.
-        if self._spec.addresses != (CLUSTER_ADDRESS,):
-            yield f"ssi.address={','.join(self._spec.addresses)}"
+        yield f"ssi.address={','.join(self._spec.addresses)}"

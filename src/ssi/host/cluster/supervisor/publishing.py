@@ -55,8 +55,7 @@ class Publishing:
 
     def direct(self, node: int, director: Director) -> None:
         """Make `node` the director for the cluster addresses that it lists."""
-        named = self._initial[:1] if director.addresses is None else director.addresses
-        addresses = [address for address in named if is_cluster_address(address)]
+        addresses = [address for address in director.addresses if is_cluster_address(address)]
         logger.info("node%d is the director for %s", node, ", ".join(addresses))
         self._group.create_task(
             attempt("the change of director", lambda: self._switch.direct(node))
