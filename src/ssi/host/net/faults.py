@@ -35,11 +35,11 @@ class LinkFault(wire.Record):
     duplicate_ppm: Ppm = 0
 
     def dump(self) -> dict[str, int]:
-        """Return the fields; the newer ones only if set, as an older supervisor refuses them."""
-        return {key: value for key, value in vars(self).items() if value or key not in _LATER}
+        """Return the fields as `--json` prints them: the optional ones only if they are set."""
+        return {key: value for key, value in vars(self).items() if value or key not in _OPTIONAL}
 
 
-_LATER = {"reorder_ppm", "duplicate_ppm"}
+_OPTIONAL = {"reorder_ppm", "duplicate_ppm"}
 
 
 class FaultChange(Tagged):
@@ -300,7 +300,7 @@ def _render_link(fault: LinkFault) -> str:
 
 
 def _table(body: object, keys: set[str]) -> dict[str, Any]:
-    if not isinstance(body, dict) or body.keys() - _LATER != keys:
+    if not isinstance(body, dict) or body.keys() - _OPTIONAL != keys:
         raise ProtocolError(f"faults: not an object with {', '.join(sorted(keys))}")
     return body
 
