@@ -71,5 +71,5 @@ class ProtocolError(SsiError):
 
 WIRE_ERRORS: dict[str, type[SsiError]] = {
     kind.code: kind
-    for kind in (SsiError, UsageError, NodeLost, TimedOut, BuildError, Busy, ProtocolError)
+    for kind in (SsiError, UsageError, Denied, NodeLost, TimedOut, BuildError, Busy, ProtocolError)
 }

@@ -14,8 +14,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssi.common import wire
-from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut, UsageError
+from ssi.common import errors, wire
+from ssi.common.errors import ProtocolError, SsiError
 
 scalars = st.none() | st.booleans() | st.integers() | st.floats() | st.text()
 values = st.recursive(
@@ -131,7 +131,7 @@ def test_get_bytes_refuses(text: str) -> None:
         wire.get_bytes({"data": text}, "data")
 
 
-@pytest.mark.parametrize("kind", [SsiError, UsageError, NodeLost, TimedOut, ProtocolError])
+@pytest.mark.parametrize("kind", [one for one in vars(errors).values() if isinstance(one, type)])
 @pytest.mark.parametrize("hint", [None, "do this"])
 def test_errors_survive(kind: type[SsiError], hint: str | None) -> None:
     message = wire.decode(wire.encode(wire.error_message(kind("it broke", hint=hint))))
