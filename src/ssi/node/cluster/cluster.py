@@ -44,7 +44,7 @@ from ssi.node.cluster.state.replica import (
     parse_message,
 )
 from ssi.node.cluster.state.state import BUDGET, State
-from ssi.node.cluster.state.view import Coming, NodeState, SetState, View
+from ssi.node.cluster.state.view import LEFT, LOST, Coming, NodeState, SetState, View
 
 logger = logging.getLogger(__name__)
 
@@ -321,8 +321,7 @@ class Cluster:
 
     def _on_died(self, died: Died) -> None:
         """Record a death that the host confirms."""
-        cause = "the node has left" if died.left else "the node was lost"
-        self._dead[died.node] = (died.boot, cause)
+        self._dead[died.node] = (died.boot, LEFT if died.left else LOST)
         self._lost.discard(died.node)
         self._plan_report()
 

@@ -14,6 +14,10 @@ from ssi.node.cluster.state.operation import Operation, Positive
 HISTORY = 256
 """The number of transitions that are remembered."""
 
+LEFT = "the node has left"
+LOST = "the node was lost"
+"""The causes of the transition to KCLEANUP: an orderly departure, and any other death."""
+
 
 class NodeState(enum.StrEnum):
     """OpenSSI's eight states of a node."""

@@ -14,7 +14,7 @@ from ssi.node.base.capabilities import Capability
 from ssi.node.cluster.state.init import How, SetShutdown, Shutdown, ShutdownPhase
 from ssi.node.cluster.state.inittab import LEVELS
 from ssi.node.cluster.state.services import SetLevel
-from ssi.node.cluster.state.view import NodeState, View
+from ssi.node.cluster.state.view import LEFT, NodeState, View
 from ssi.node.daemon.commands.command import (
     COMMIT_S,
     CommandParser,
@@ -30,8 +30,6 @@ from ssi.node.services.keepalive.longjobs import list_unsavable
 from ssi.node.services.units.orders import propose_enabled
 
 LEAVE_S = 120.0
-LEFT = "the node has left"
-"""The cause that cluster.py records for an orderly departure."""
 MAX_TEXT = 1000
 MAX_MINUTES = 60 * 24 * 365
 
