@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Time `make demo` in a new clone with an empty cache, compared with an older commit.
+"""Time `make demo` in a new clone with an empty cache.
 
-The benchmark clones the last commit, and takes about twice as long as the older commit's build.
+The baseline is the first of the given commits. The later commits are compared with it, and so is
+the last commit with the images of `--images`.
 """
 
 from __future__ import annotations
@@ -17,46 +18,40 @@ from pathlib import Path
 from bench.rows import report
 from ssi.host.paths import TOP
 
-OLDER = "91dd7fe5"
-"""The last commit that compiled without precompiled headers. It needs Linux 7.2 on the mirror."""
 
-
-def time_demo(home: Path, commit: str, images: Path | None = None) -> float:
-    """Return the seconds of `make demo` in a new clone below `home`."""
-    subprocess.run(["git", "clone", "-q", TOP, home / "clone"], check=True)
-    subprocess.run(["git", "checkout", "-q", commit], cwd=home / "clone", check=True)
-    environment = {
-        **os.environ,
-        "XDG_CACHE_HOME": str(home / "cache"),
-        "CCACHE_DIR": str(home / "ccache"),
-        "SSI_IMAGES": str(images or ""),
-    }
-    os.sync()
-    began = time.monotonic()
-    subprocess.run(
-        ["make", "demo"], cwd=home / "clone", env=environment, stdout=sys.stderr, check=True
-    )
-    return time.monotonic() - began
+def time_demo(commit: str, images: Path | None = None) -> float:
+    """Return the seconds of `make demo` in a new clone."""
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as home:
+        clone = Path(home, "clone")
+        subprocess.run(["git", "clone", "-q", TOP, clone], check=True)
+        subprocess.run(["git", "checkout", "-q", commit], cwd=clone, check=True)
+        environment = {
+            **os.environ,
+            "XDG_CACHE_HOME": f"{home}/cache",
+            "SSI_IMAGES": str(images or ""),
+        }
+        os.sync()
+        began = time.monotonic()
+        subprocess.run(["make", "demo"], cwd=clone, env=environment, stdout=sys.stderr, check=True)
+        return time.monotonic() - began
 
 
 def main() -> None:
     """Measure and report."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "--older", type=float, metavar="SECONDS", help=f"the known time of {OLDER} here"
-    )
-    parser.add_argument(
-        "--images", type=Path, default=TOP / "build/dist/images", help="from `make package`"
-    )
+    parser.add_argument("commits", nargs="*", default=["HEAD"], metavar="COMMIT")
+    parser.add_argument("--images", type=Path, help="a directory from `make package`")
     args = parser.parse_args()
-    if not args.images.is_dir():
+    if args.images and not args.images.is_dir():
         parser.error(f"{args.images} is missing: run `make package`")
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
-        older = args.older or time_demo(Path(directory, "older"), OLDER)
-        built = time_demo(Path(directory, "built"), "HEAD")
-        supplied = time_demo(Path(directory, "supplied"), "HEAD", args.images.absolute())
-    report("make demo", "s", [built], OLDER, [older])
-    report("make demo with SSI_IMAGES", "s", [supplied], OLDER, [older])
+    first, *later = args.commits
+    baseline = time_demo(first)
+    print(f"make demo at {first} takes {baseline:.0f} s", flush=True)
+    for commit in later:
+        report(f"make demo at {commit}", "s", [time_demo(commit)], first, [baseline])
+    if args.images:
+        supplied = time_demo(args.commits[-1], args.images.absolute())
+        report("make demo with SSI_IMAGES", "s", [supplied], first, [baseline])
 
 
 if __name__ == "__main__":

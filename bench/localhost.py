@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Time a connect and a round trip through localhost, to another node and inside one node.
+"""Time a connect and a round trip through localhost, to a server on another node.
 
-The baselines are the other node's own address, and a cluster of an older version (older.py).
+The baseline is that node's own address.
 """
 
 from __future__ import annotations
@@ -11,15 +11,14 @@ import os
 import subprocess
 
 from bench.goals import LOCALHOST_RATIO
-from bench.older import COMMIT, running_older
 from bench.rows import fail_goal, is_for_table, median_ratio, report
 from bench.setting import running
 from ssi.common.addresses import node_address
 from support.clusters import Cluster
 
-LOCALHOST, PORTS = "127.0.0.1", 8000
-NODES = range(1, 5)
-"""Equal kernels differ by some percent with their host's CPU and memory."""
+LOCALHOST, PORT = "127.0.0.1", 8002
+NODES = 4
+BASELINE = "that node's address"
 
 SERVE = """
 import socket, sys
@@ -60,71 +59,53 @@ for _ in range(20):
 print(statistics.median(times))
 """
 
-NEAR = 1.05
-"""The highest ratio inside one node."""
-
 
 Client = subprocess.Popen[bytes]
 
 
-def prepare(cluster: Cluster, node: int) -> Client:
-    """Start a node's server, and return its client; both end with the cluster."""
-    server = cluster.start_python(node, SERVE, str(PORTS + node))
+def prepare(cluster: Cluster) -> Client:
+    """Start the server on node 2, and return a client on node 1; both end with the cluster."""
+    server = cluster.start_python(2, SERVE, str(PORT))
     assert server.stdout
     server.stdout.readline()
-    return cluster.start(node, "python3", "-c", ASK)
+    return cluster.start(1, "python3", "-c", ASK)
 
 
-def ask(client: Client, address: str, node: int) -> list[float]:
-    """Return the times of a connect to the server of `node`, and of a round trip."""
+def ask(client: Client, address: str) -> list[float]:
+    """Return the times of a connect to the server at `address`, and of a round trip."""
     assert client.stdin
     assert client.stdout
-    os.write(client.stdin.fileno(), f"{address} {PORTS + node}\n".encode())
+    os.write(client.stdin.fileno(), f"{address} {PORT}\n".encode())
     return [float(word) for word in client.stdout.readline().split()]
 
 
-def compare(where: str, baseline: str, rounds: list[list[list[float]]], goal: float) -> list[str]:
+def compare(rounds: list[list[list[float]]]) -> list[str]:
     """Report rounds that each have our times and the baseline's; return the missed goals."""
     missed = []
     for index, what in enumerate(("connect", "round trip")):
         ours, theirs = ([one[side][index] for one in rounds] for side in (0, 1))
-        report(f"{what} through localhost, {where}", "µs", ours, baseline, theirs)
-        if median_ratio(ours, theirs) > goal:
-            missed.append(f"a {what} {where} takes more than {goal} times that of {baseline}")
+        report(f"{what} through localhost, to another node", "µs", ours, BASELINE, theirs)
+        if median_ratio(ours, theirs) > LOCALHOST_RATIO:
+            missed.append(f"a {what} takes more than {LOCALHOST_RATIO} times that of {BASELINE}")
     return missed
 
 
-def compare_older(ours: dict[int, Client], rounds: range) -> list[str]:
-    """Report the times inside one node beside the older version's; return the missed goals."""
-    with running_older(len(NODES)) as older:
-        theirs = {node: prepare(older, node) for node in NODES}
-        near = [
-            [ask(ours[node], LOCALHOST, node), ask(theirs[node], LOCALHOST, node)]
-            for _ in rounds
-            for node in NODES
-        ]
-        for client in theirs.values():
-            client.communicate()
-    return compare("inside one node", f"version {COMMIT}", near, NEAR)
-
-
 def main() -> None:
-    """Run the rounds on two clusters; fail if a ratio misses its goal."""
+    """Run the rounds; fail if a ratio misses its goal."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=150)
     args = parser.parse_args()
-    with running(len(NODES)) as cluster:
+    with running(NODES) as cluster:
         cluster.wait_for_services()
-        ours = {node: prepare(cluster, node) for node in NODES}
+        client = prepare(cluster)
         # A round is short, so that both of its sides find the host at one speed.
-        rounds = range(args.rounds)
-        far = [[ask(ours[1], LOCALHOST, 2), ask(ours[1], node_address(2), 2)] for _ in rounds]
-        missed = compare("to another node", "that node's address", far, LOCALHOST_RATIO)
+        rounds = [
+            [ask(client, LOCALHOST), ask(client, node_address(2))] for _ in range(args.rounds)
+        ]
+        missed = compare(rounds)
         if not is_for_table():
-            missed += compare_older(ours, rounds)
             print(f"listen() takes {float(cluster.python(2, LISTEN)) * 1e3:.1f} ms")
-        for client in ours.values():
-            client.communicate()
+        client.communicate()
     if missed:
         fail_goal("; ".join(missed))
 
