@@ -35,7 +35,7 @@ LIBRARY := $(PREFIX)/lib/ssi
 PIP := $(VENV)/bin/python -P -m pip --disable-pip-version-check --quiet
 
 .NOTPARALLEL:
-.PHONY: setup packages test-setup test-images test-all test-status durations reference docs demo check check-hosts check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
+.PHONY: setup packages test-setup test-images test-all test-status durations reference docs demo check soak fuzz bench test install package uninstall clean help
 
 help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
@@ -121,14 +121,6 @@ test-status: $(TEST_STAMP)
 
 durations: $(TEST_STAMP)
 	$(SUPPORT) support.parts durations
-
-# The targets of earlier versions.
-check-hosts: PART = hosts
-check-machines: PART = machines
-check-hosts check-machines check-slow: test-all
-
-check-cluster: test-images
-	$(PYTEST) $(PARALLEL) -m 'not slow' tests/cluster --ignore=tests/cluster/test_far_hosts.py
 
 soak: ALSO = $(if $(filter-out 1,$(HOSTS)),test)
 soak: setup $(TEST_STAMP)
