@@ -29,6 +29,7 @@ DISKS ?= 1
 NODES ?= 3
 HOSTS ?= 1
 RUNTIMES ?= python,java,node
+REPETITIONS ?= yes
 LINKS := ssi-start ssi-add ssi-rm ssi-stop ssi-ls
 LIBRARY := $(PREFIX)/lib/ssi
 # -P keeps the directory one happens to be in off the module path.
@@ -41,10 +42,11 @@ help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
 	@echo 'make setup          install the Debian and Python packages that are missing'
 	@echo 'make test           set up, build, and run the short set of tests'
-	@echo 'make test-all       all tests, in parts, from where they stopped; PART=NAME runs one part'
+	@echo 'make test-all       all tests but the long repetitions, in parts, from where they stopped; PART=NAME runs one part'
 	@echo 'make test-status    which parts have passed on which commit'
 	@echo 'make check          linters and unit tests, without a build'
 	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS) NODES=$(NODES) HOSTS=$(HOSTS) RUNTIMES=$(RUNTIMES)'
+	@echo '                    then the long repetitions of single tests, unless REPETITIONS=no'
 	@echo 'make fuzz           the frames of porter, switch and launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
 	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench; ONLY=size writes bench/sizes.md'
 	@echo 'make reference      rewrite the generated pages of docs/reference'
@@ -122,11 +124,10 @@ test-status: $(TEST_STAMP)
 durations: $(TEST_STAMP)
 	$(SUPPORT) support.parts durations
 
-soak: ALSO = $(if $(filter-out 1,$(HOSTS)),test)
-soak: setup $(TEST_STAMP)
-	bin/ssi build all
+soak: test-images
 	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) SOAK_NODES=$(NODES) SOAK_HOSTS=$(HOSTS) \
 		SOAK_RUNTIMES=$(RUNTIMES) $(PYTEST) -qs $(SOAK)
+	$(if $(filter yes,$(REPETITIONS)),$(PYTEST) $(PARALLEL) -m soak tests/cluster)
 
 fuzz: $(TEST_STAMP)
 	FUZZ_SEED=$(SEED) FUZZ_MINUTES=$(MINUTES) $(PYTEST) -q tests/fuzz

@@ -16,7 +16,7 @@ import pytest
 
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, kill_daemon, started
-from support.marks import slowly
+from support.marks import in_soak
 
 logger = logging.getLogger(__name__)
 
@@ -199,9 +199,7 @@ def check_scripts(chaos: Chaos) -> None:
     logger.info("%d events, %d scripts run again: their node died over them", len(runs), repeated)
 
 
-@pytest.mark.parametrize(
-    "kills", [*slowly(10), pytest.param(100, marks=[pytest.mark.slow, pytest.mark.timeout(3000)])]
-)
+@pytest.mark.parametrize("kills", [10, in_soak(100)])
 def test_chaos(chaos: Chaos, kills: int) -> None:
     torment(chaos, kills)
     check_counter(chaos)

@@ -13,7 +13,7 @@ import pytest
 
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, kill_daemon, started
-from support.marks import slowly
+from support.marks import in_soak
 
 SEED = 50
 
@@ -62,7 +62,7 @@ def answers(cluster: Cluster, node: int) -> bool:
     return result.status == 0 and result.out == "1-3\n"
 
 
-@pytest.mark.parametrize("kills", slowly(3, 50))
+@pytest.mark.parametrize("kills", [3, in_soak(50)])
 def test_a_killed_daemon_harms_nothing(trio: Cluster, kills: int) -> None:
     nodes = (1, 2, 3)
     look = ["env", "SSI_PROC=local", "pgrep", "-x", "agetty"]

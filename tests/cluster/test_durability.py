@@ -11,10 +11,10 @@ import pytest
 
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, find_porter, started
+from support.marks import in_soak
 from support.packages import install_packages
 from support.power import crash_after
 
-CRASHES = 20
 WRITES = 30
 
 
@@ -180,9 +180,11 @@ def crash_at_rest(cluster: Cluster, node: int, first: int, name: str) -> dict[st
     return {name: said.encode().splitlines(keepends=True)}
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(3600)
-def test_databases_lose_no_acknowledged_write(duo: Cluster) -> None:
+@pytest.mark.parametrize(("each_at_rest", "under_load"), [(1, 2), in_soak(2, 12)])
+def test_databases_lose_no_acknowledged_write(
+    duo: Cluster, each_at_rest: int, under_load: int
+) -> None:
     install_packages(duo, "mariadb-server", "postgresql", "sqlite3", "redis-server")
     node = int(duo.status()[1]["init_node"])
     duo.run(node, "sh", "-ec", CONFIGURE)
@@ -190,8 +192,8 @@ def test_databases_lose_no_acknowledged_write(duo: Cluster) -> None:
         duo.run(node, "sh", "-c", STORES[name].client, given=b"CREATE TABLE t (n INT);\n")
     duo.run(node, "sync")
     acknowledged: dict[str, set[int]] = {name: set() for name in STORES}
-    at_rest = dict(enumerate([*STORES] * 2))
-    for number in range(CRASHES):
+    at_rest = dict(enumerate([*STORES] * each_at_rest))
+    for number in range(len(at_rest) + under_load):
         first = (number + 1) * 10**6
         if number in at_rest:
             heard = crash_at_rest(duo, node, first, at_rest[number])

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """File calls of two processes give the same results on two nodes as on one.
 
-ORACLE_SEED and ORACLE_RUNS choose other sequences for the long test.
+ORACLE_SEED and ORACLE_RUNS choose other sequences for the long tests, which `-m soak` selects.
 """
 
 import fcntl
@@ -14,7 +14,9 @@ from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as st
 
 from support.filecalls import calling, wait_for_return
+from support.marks import in_soak
 
+LONG_RUNS = int(os.environ.get("ORACLE_RUNS", "300"))
 IMMUTABLE, APPEND_ONLY = 0x10, 0x20
 OFD_PID = -1
 OWNERS = pytest.mark.parametrize(
@@ -122,9 +124,7 @@ def test_a_call_after_a_change_by_another_node(pairs, name):
     compare(pairs, [*((0, 0, *one) for one in changes), *((1, 0, *one) for one in calls)])
 
 
-@pytest.mark.parametrize(
-    "runs", [pytest.param(15, marks=pytest.mark.short), int(os.environ.get("ORACLE_RUNS", "300"))]
-)
+@pytest.mark.parametrize("runs", [pytest.param(15, marks=pytest.mark.short), in_soak(LONG_RUNS)])
 @OWNERS
 def test_random_calls(pairs, runs, owner):
     # A list that may be short shrinks well, and a long one finds more.
@@ -168,8 +168,7 @@ def check_conflicts(pairs, who):
 
 
 @pytest.mark.parametrize(
-    "runs",
-    [pytest.param(3, marks=pytest.mark.short), int(os.environ.get("ORACLE_RUNS", "300")) // 10],
+    "runs", [pytest.param(3, marks=pytest.mark.short), in_soak(LONG_RUNS // 10)]
 )
 @OWNERS
 def test_random_locks(trio, pairs, runs, owner):

@@ -12,6 +12,7 @@ import pytest
 
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
+from support.marks import in_soak
 from support.programs import install
 
 logger = logging.getLogger(__name__)
@@ -57,12 +58,12 @@ def settle(cluster: Cluster, before: dict[int, int], *, more: int = 8) -> None:
         wait_until(is_settled, f"node{node}: {count(cluster, node)}")
 
 
-@pytest.mark.slow
-def test_thousands_of_commands_elsewhere(trio: Cluster) -> None:
+@pytest.mark.parametrize("hundreds", [2, in_soak(20)])
+def test_hundreds_of_commands_elsewhere(trio: Cluster, hundreds: int) -> None:
     script = "for n in $(seq $0); do onnode $((n % 3 + 1)) true || echo $?; done"
     assert trio.run(1, "bash", "-c", script, "30") == ""
     before = {node: count(trio, node)[-1] for node in (1, 2, 3)}
-    for _ in range(20):
+    for _ in range(hundreds):
         assert trio.run(1, "bash", "-c", script, "100") == ""
     settle(trio, before)
 
@@ -81,7 +82,7 @@ print(f"{time.monotonic() - start:.0f} s")
 """
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1500)
 def test_two_hundred_commands_a_minute_for_ten_minutes(trio: Cluster) -> None:
     assert len(trio.run(1, "python3", "-c", PACED, "30").splitlines()) == 1

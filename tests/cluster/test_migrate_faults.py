@@ -17,7 +17,7 @@ from ssi.host.paths import TOP
 from ssi.testing import wait_until
 from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk
 from support.deaths import crash_at, die_at
-from support.marks import slowly
+from support.marks import in_soak, slowly
 
 logger = logging.getLogger(__name__)
 
@@ -152,7 +152,6 @@ def check_cases(trio: Cluster, cases: list[Case], *words: str) -> None:
     check_settled(trio)
 
 
-MANY = 250
 SEED = 20261122
 EVERY_S = 40.0
 
@@ -172,12 +171,11 @@ def test_the_first_processes_arrive_on_a_node_at_once(trio: Cluster) -> None:
     assert trio.ssi(*words, "cat", "/proc/mounts").count("/run/ssi/arrivals") == 1
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(3000)
-def test_many_moves_of_several_at_once(trio: Cluster) -> None:
+@pytest.mark.parametrize("moves", [25, in_soak(250)])
+def test_many_moves_of_several_at_once(trio: Cluster, moves: int) -> None:
     words = ("exec", "-c", str(trio.number), "--ramdisk", "1", "--", "sh", "-c", COUNT_FDS)
     before = int(trio.ssi(*words))
-    start_moves(trio, str(MANY), str(SEED))
+    start_moves(trio, str(moves), str(SEED))
     chance = random.Random(SEED)
     lost = 0
     while not has_ended(read_moves(trio)):
@@ -193,7 +191,7 @@ def test_many_moves_of_several_at_once(trio: Cluster) -> None:
         assert run_in_ramdisk(trio, node, "rm -f /run/ssi/public/fault").status == 0
     *wrong, last = read_moves(trio)
     assert not wrong
-    logger.info("%s of %d have moved, ended; node lost %d times", last, MANY, lost)
+    logger.info("%s of %d have moved, ended; node lost %d times", last, moves, lost)
     assert set(trio.status()) == set(NODES)
     check_settled(trio)
     assert int(trio.ssi(*words)) <= before + 8

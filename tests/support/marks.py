@@ -7,10 +7,17 @@ import pytest
 
 from ssi.host.paths import TOP
 
+SOAK_S = 3600
+
 
 def slowly(*values: object) -> list[object]:
     """Return parameters that only `make test-all` tries."""
     return [pytest.param(value, marks=pytest.mark.slow) for value in values]
+
+
+def in_soak(*values: object) -> object:
+    """Return the parameters of a long repetition, which only `make soak` runs."""
+    return pytest.param(*values, marks=[pytest.mark.soak, pytest.mark.timeout(SOAK_S)])
 
 
 def is_short(item):
