@@ -656,15 +656,24 @@ static bool is_arp(const unsigned char *frame)
 	return frame[12] == 8 && frame[13] == 6;
 }
 
-/* The gateway that an ARP question is for, or 0. */
-static unsigned asked_gateway(const unsigned char *frame, size_t length)
+/* The last byte of the interconnect's address that an ARP request asks for, or 0. */
+static unsigned asked_address(const unsigned char *frame, size_t length)
 {
 	static const unsigned char request[] = { 8, 6, 0, 1, 8, 0, 6, 4, 0, 1 };
 	static const unsigned char network[] = { 192, 168, 50 };
 
 	if (length < 42 || memcmp(frame + 12, request, sizeof request) || memcmp(frame + 38, network, sizeof network))
 		return 0;
-	return is_gateway(frame[41]) ? frame[41] : 0;
+	return frame[41];
+}
+
+/*
+ * The node that alone needs a broadcast ARP request, or 0. When all nodes connect to all, the broadcasts would cost the
+ * cube of the nodes. A node that asks for its own address announces it, and standalone nodes may change addresses.
+ */
+static unsigned asked_node(const struct port *from, unsigned asked)
+{
+	return !is_separate && plugged_nodes > FEW && asked <= MAX_NODE && asked != from->node ? asked : 0;
 }
 
 static bool is_packet(const unsigned char *frame, size_t length)
@@ -839,14 +848,17 @@ static void multicast(struct port *from, const struct iovec *part, struct run *r
 static void forward(struct port *from, const struct iovec *part, struct run *run)
 {
 	const unsigned char *frame = part->iov_base;
-	unsigned owner = owner_of(frame), asked = asked_gateway(frame, part->iov_len);
+	const unsigned owner = owner_of(frame), asked = asked_address(frame, part->iov_len);
+	struct port *const asked_port = &ports[NODE][asked_node(from, asked)];
 
 	if (part->iov_len < HEADER_BYTES || part->iov_len > FRAME_BYTES)
 		from->counters.malformed++;
 	else if (owner_of(frame + 6) != from->node)
 		from->counters.spoofed++;
-	else if (asked || is_gateway(owner))
-		send_out(from, asked ? asked : owner, part, run);
+	else if (is_gateway(asked) || is_gateway(owner))
+		send_out(from, is_gateway(asked) ? asked : owner, part, run);
+	else if (frame[0] & 1 && asked_port->fd >= 0)
+		pass(from, asked_port, part, run);
 	else if (frame[0] & 1)
 		multicast(from, part, run);
 	else if (owner && owner <= MAX_NODE && owner != from->node && ports[NODE][owner].fd >= 0)

@@ -193,6 +193,22 @@ def test_multicasts_of_a_large_ring_wait_for_the_token_but_not_for_ever() -> Non
     run(test())
 
 
+def test_among_many_nodes_an_arp_request_reaches_only_the_asked_node() -> None:
+    async def test() -> None:
+        async with switched(*range(1, 10)) as (_, wires):
+            request = arp_request(mac(1), "192.168.50.2")
+            await send(wires[1], request)
+            assert await receive(wires[2]) == request
+            await barrier(wires, 1, 3)
+            # An announcement, an absent node's address, and a cluster address.
+            for address in "192.168.50.1", "192.168.50.20", "192.168.50.200":
+                request = arp_request(mac(1), address)
+                await send(wires[1], request)
+                assert await receive(wires[2]) == await receive(wires[3]) == request
+
+    run(test())
+
+
 def test_partition_cuts_and_heals() -> None:
     async def test() -> None:
         async with switched(1, 2, 3, 4) as (switch, wires):
