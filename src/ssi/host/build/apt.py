@@ -103,6 +103,11 @@ def _write_if_changed(path: Path, text: str) -> None:
         path.write_text(text)
 
 
+def _parse_uris(listed: str) -> list[tuple[str, str]]:
+    """Return the names and SHA-256 checksums of the files in the output of `--print-uris`."""
+    return re.findall(r"(?m)^'.*' (\S+) \d+ ?(?:SHA256:(\w+))?", listed)
+
+
 def _find_remedy(error: BuildError) -> str:
     remedies = (remedy for pattern, remedy in REMEDIES.items() if re.search(pattern, str(error)))
     return next(remedies, "check the network and the proxy, or set SSI_MIRROR to another mirror")
@@ -278,16 +283,34 @@ class Apt:
 
     def download(self, package: Package, directory: Path) -> Path:
         """Return the file of `package` in `directory`; download the file if missing."""
-        version = package.version.replace(":", "%3a")
-        wanted = directory / f"{package.name}_{version}.deb"
-        if wanted.exists() and sum_file(wanted) == package.sha256:
-            return wanted
-        # apt resumes a partial download in the same directory.
-        fetching = directory / "fetching"
-        fetching.mkdir(parents=True, exist_ok=True)
-        self._run("apt-get", "download", f"{package.name}={package.version}", cwd=fetching)
-        [found] = fetching.glob(f"{package.name}_{version}_*.deb")
-        return found.rename(wanted)
+        return self._download([package], directory)[0]
+
+    def download_newest(self, names: Sequence[str], directory: Path) -> list[Path]:
+        """Return the files of the newest versions of `names`, as `download` does for one."""
+        packages = self._show("--no-all-versions", *names)
+        if unknown := {*names} - {package.name for package in packages}:
+            raise BuildError(f"the mirror has no package {min(unknown)}")
+        return self._download(packages, directory)
+
+    def _download(self, packages: Sequence[Package], directory: Path) -> list[Path]:
+        files = {
+            directory / f"{one.name}_{one.version.replace(':', '%3a')}.deb": one for one in packages
+        }
+        missing = {
+            deb: one
+            for deb, one in files.items()
+            if not deb.exists() or sum_file(deb) != one.sha256
+        }
+        if missing:
+            # apt resumes a partial download in the same directory.
+            fetching = directory / "fetching"
+            fetching.mkdir(parents=True, exist_ok=True)
+            wanted = (f"{one.name}={one.version}" for one in missing.values())
+            self._run("apt-get", "download", *wanted, cwd=fetching)
+            for deb in missing:
+                [found] = fetching.glob(f"{deb.stem}_*.deb")
+                found.rename(deb)
+        return [*files]
 
     def _resolve(self, words: Sequence[str]) -> dict[Path, str]:
         """Return the files that `apt-get install` needs for an empty system, with their SHA-256."""
@@ -302,8 +325,7 @@ class Apt:
                 f"the packages cannot be installed: {error}",
                 hint="check the names of the packages, and that this suite of Debian has them",
             ) from error
-        files = re.findall(r"(?m)^'.*' (\S+) \d+ ?(?:SHA256:(\w+))?", listed)
-        return {self.archives / name: sha256 for name, sha256 in files}
+        return {self.archives / name: sha256 for name, sha256 in _parse_uris(listed)}
 
     def download_closure(self, names: Sequence[str], report: Report) -> list[Path]:
         """Return the verified packages of a minimal system with apt and `names`.
@@ -352,3 +374,19 @@ class Apt:
         """Put the files of a source package into `directory`, after an update of `deb-src`."""
         words = "--download-only", "--only-source", f"{name}={version}"
         self._run("apt-get", "source", *words, cwd=directory)
+
+    def download_newest_source(self, name: str, directory: Path) -> Path:
+        """Return `directory` with only the verified files of the newest source package `name`."""
+        words = "source", "--download-only", "--only-source", name
+        # apt does not list files that are already in its working directory.
+        with tempfile.TemporaryDirectory() as empty:
+            options = "--print-uris", "-oAcquire::ForceHash=SHA256"
+            listed = self._run("apt-get", *options, *words, cwd=Path(empty))
+        files = {directory / file: sha256 for file, sha256 in _parse_uris(listed)}
+        directory.mkdir(parents=True, exist_ok=True)
+        for path in directory.iterdir():
+            if sum_file(path) != files.get(path):
+                path.unlink()
+        if not all(map(Path.exists, files)):
+            self._run("apt-get", *words, cwd=directory)
+        return directory

@@ -16,7 +16,8 @@ from ssi.host.build.base import RAMDISK, ramdisk_artifact, tools_artifact
 from ssi.host.build.command import Beside
 from ssi.host.build.kernel import kernel_artifact
 from ssi.host.build.options import SUITE, BuildOptions, Report
-from ssi.host.build.plan import Artifact, ensure, explain_stale, export, read_record
+from ssi.host.build.patched import sources_artifact
+from ssi.host.build.plan import Artifact, ensure, expire, explain_stale, export, read_record
 from ssi.host.build.preconditions import PendingBuild, require_build
 from ssi.host.build.remembered import VIRTUAL, recall_source, remember_source
 from ssi.host.build.root import ORIGIN, root_artifact, software_artifact
@@ -141,7 +142,7 @@ def _describe_work(
     return PendingBuild(
         made,
         copied=frozenset(one.name for one in stale if PACKAGE in one.inputs),
-        downloads="userland" in made and not options.recipe,
+        downloads="sources" in made or ("userland" in made and not options.recipe),
         root_mib=options.size_mib,
     )
 
@@ -159,14 +160,18 @@ def list_own() -> list[Artifact]:
 
 
 def _build_kernel(
-    kernel: Artifact, options: BuildOptions, report: Report, *, force: bool, downloads: bool
+    kernel: Artifact, options: BuildOptions, report: Report, work: PendingBuild, *, force: bool
 ) -> None:
-    """Build the kernel. With `downloads`, fetch the userland's packages during its compilation."""
+    """Build the kernel, and fetch the packages that `work` needs during its compilation."""
+    beside = report.beside()
 
     def download() -> None:
         try:
-            if downloads:
-                download_packages(options, report.beside())
+            if {"kernel", "userland"} <= work.made:
+                download_packages(options, beside)
+            if {"kernel", "sources"} <= work.made:
+                ensure(sources_artifact(), beside)
+                beside.finish()
         except SsiError as error:
             hint = f"hint: {error.hint}\n" if error.hint else ""
             report.note(
@@ -182,6 +187,39 @@ def _build_kernel(
             remember_source(VIRTUAL, options.source)
 
 
+def _list_userlands(wanted: Iterable[Artifact]) -> list[Artifact]:
+    """Return each userland that is among `wanted` or is needed by them, once."""
+    userlands: dict[str, Artifact] = {}
+    for one in _walk(wanted):
+        if one.name.startswith("userland "):
+            userlands.setdefault(one.file, one)
+    return [*userlands.values()]
+
+
+def _expire_sources(wanted: Iterable[Artifact], forced: Collection[Artifact]) -> None:
+    """Give the patched programs Debian's updates whenever the default userland gets them."""
+    default = plan_userland(BuildOptions()).file
+    for userland in _list_userlands(wanted):
+        if userland.file == default and (userland in forced or explain_stale(userland)):
+            expire(sources_artifact())
+
+
+def _compile_patched(wanted: Iterable[Artifact], report: Report) -> Beside:
+    """Download the sources that `wanted` need; return the thread that compiles the programs."""
+    programs = {one.name: one for one in _walk(wanted) if one.name.startswith("patched ")}
+    if programs:
+        # Not in the thread: the installation of the userland locks the package lists.
+        ensure(sources_artifact(), report)
+    beside = report.beside()
+
+    def compile_all() -> None:
+        for program in programs.values():
+            ensure(program, beside)
+        beside.finish()
+
+    return Beside(compile_all)
+
+
 def build_named(
     names: Collection[str], options: BuildOptions, report: Report, output: Path | None = None
 ) -> None:
@@ -193,13 +231,17 @@ def build_named(
         plan = _plan(options, forced_names)
     wanted = [plan[name] for name in names if name in plan]
     forced = wanted if options.force else []
+    _expire_sources(wanted, forced)
     require_build(work := _describe_work(wanted, forced, options))
     if "kernel" in needed or "kernel" in work.made:
-        downloads = {"kernel", "userland"} <= work.made
-        kernel = plan["kernel"]
-        _build_kernel(kernel, options, report, force=kernel in forced, downloads=downloads)
-    for name in "userland", *OWN[1:]:
-        if name in plan and name in {*names, *needed}:
+        _build_kernel(plan["kernel"], options, report, work, force=plan["kernel"] in forced)
+    # The installation of a userland keeps only one CPU busy.
+    with _compile_patched(wanted, report):
+        for userland in _list_userlands(wanted):
+            ensure(userland, report, force=userland in forced)
+        report.finish()
+    for name in OWN[1:]:
+        if name in needed:
             ensure(plan[name], report, force=plan[name] in forced)
     report.finish()
     if output:

@@ -18,7 +18,9 @@ from ssi.host.build.digest import digest_files
 from ssi.host.build.native import compile_program
 from ssi.host.build.options import SUITE, Report
 from ssi.host.build.overlay import COMMON_TREE, OURS, list_software
+from ssi.host.build.patched import patched_artifact
 from ssi.host.build.plan import Artifact
+from ssi.host.build.ramdisk import PATCHED
 from ssi.host.paths import TOP
 
 RAMDISK = f"ramdisk/{SUITE}/ramdisk.zst"
@@ -43,6 +45,16 @@ def _place(sources: Iterable[Path]) -> dict[str, Path]:
     return {f"/{OURS}/{path.relative_to(TOP)}": path for path in sources}
 
 
+def list_daemons() -> tuple[Artifact, ...]:
+    """Return the patched programs of the ramdisk."""
+    return patched_artifact("corosync"), patched_artifact("dlm")
+
+
+def place_patched(programs: Iterable[Artifact]) -> dict[str, Path]:
+    """Map the paths in the root file system to the files of patched programs."""
+    return {f"{PATCHED}/{program.path.name}": program.path for program in programs}
+
+
 def _run_inside(
     userland: Artifact, files: Mapping[str, Path], script: str, scratch: Path, target: Path
 ) -> str:
@@ -57,7 +69,7 @@ def _run_inside(
 def ramdisk_artifact(userland: Artifact) -> Artifact:
     """Return the ramdisk's artifact. It is packed in the userland, with that Python and loader."""
     maker = COMMON_TREE / OURS / "mkinitrd"
-    files = [maker, *list_software()]
+    files, daemons = [maker, *list_software()], list_daemons()
     sources = [path for product in OF_RAMDISK for path in product.sources]
     script = f"""
         attempt "packing the ramdisk" /{OURS}/{maker.relative_to(TOP)} /ramdisk.zst
@@ -66,7 +78,7 @@ def ramdisk_artifact(userland: Artifact) -> Artifact:
 
     def build(work: Path, report: Report) -> Path:
         report.step("pack the ramdisk")
-        added, target = _place(files), work / "ramdisk.zst"
+        added, target = _place(files) | place_patched(daemons), work / "ramdisk.zst"
         with scratch_directory(work) as scratch:
             for product in OF_RAMDISK:
                 added[f"/{product.name}"] = program = scratch / Path(product.name).name
@@ -77,12 +89,12 @@ def ramdisk_artifact(userland: Artifact) -> Artifact:
         return target
 
     inputs = digest_files(files + sources, TOP)
-    return Artifact("ramdisk", RAMDISK, inputs, build, (userland,), uses=userland.uses)
+    return Artifact("ramdisk", RAMDISK, inputs, build, (userland, *daemons), uses=userland.uses)
 
 
 def tools_artifact(userland: Artifact) -> Artifact:
     """Return the tar with the private tools."""
-    maker = Path(__file__).with_name("tools.py")
+    maker, criu = Path(__file__).with_name("tools.py"), patched_artifact("criu")
     script = f"""
         cd /{OURS}/src
         attempt "collecting the tools" python3 -EsBm ssi.host.build.tools
@@ -94,9 +106,9 @@ def tools_artifact(userland: Artifact) -> Artifact:
     def build(work: Path, report: Report) -> Path:
         report.step("collect ssi's private tools")
         with scratch_directory(work) as scratch:
-            files = _place([maker, *list_software()])
+            files = _place([maker, *list_software()]) | place_patched([criu])
             _run_inside(userland, files, script, scratch, work / "tools.tar")
         return work / "tools.tar"
 
     inputs = digest_files([maker, TOP / "src/ssi/common/tools.py"], TOP)
-    return Artifact("tools", "tools/tools.tar", inputs, build, (userland,), uses=userland.uses)
+    return Artifact("tools", "tools/tools.tar", inputs, build, (userland, criu), uses=userland.uses)

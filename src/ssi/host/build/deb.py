@@ -9,7 +9,7 @@ import io
 import shutil
 import tarfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
@@ -107,9 +107,11 @@ def _write_control(archive: bytes, directory: Path) -> None:
                 path.chmod(member.mode & 0o777)
 
 
-def _extract(tar: tarfile.TarFile, target: Path) -> None:
+def _extract(
+    tar: tarfile.TarFile, target: Path, members: Iterable[tarfile.TarInfo] | None = None
+) -> None:
     tar.extraction_filter = lambda member, _: member  # a package may have absolute links
-    tar.extractall(target)
+    tar.extractall(target, members)
 
 
 def unpack_deb(deb: Path, target: Path) -> None:
@@ -117,6 +119,12 @@ def unpack_deb(deb: Path, target: Path) -> None:
     with staged(target) as partial, open_deb(deb) as tar:
         partial.mkdir(parents=True)
         _extract(tar, partial)
+
+
+def merge_deb(deb: Path, target: Path, skip: str) -> None:
+    """Add the files of `deb` to `target`, except those whose names begin with `skip`."""
+    with open_deb(deb) as tar:
+        _extract(tar, target, (member for member in tar if not member.name.startswith(skip)))
 
 
 def unpack_tar(archive: Path, target: Path) -> None:

@@ -9,7 +9,7 @@ import stat
 import sys
 import tarfile
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ssi.common.addresses import NAME_SERVER, node_address, node_name
@@ -95,9 +95,10 @@ def _make_pages(directory: Path) -> dict[str, Path]:
     return {str(path.relative_to(directory)): path for path in list_files(directory)}
 
 
-def write_overlay(recipe: Recipe, tools: Path, target: Path) -> None:
-    """Write the tar with our own files and those of the tar `tools`, reproducibly."""
+def write_overlay(recipe: Recipe, tools: Path, more: Mapping[str, Path], target: Path) -> None:
+    """Write the tar with our own files, the tar `tools` and the files `more`, reproducibly."""
     files = {name: path for path, name in list_overlay(recipe)}
+    files |= {name.lstrip("/"): path for name, path in more.items()}
     with (
         tempfile.TemporaryDirectory(prefix="ssi-root-") as directory,
         tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as tar,

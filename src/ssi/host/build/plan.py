@@ -107,6 +107,8 @@ def explain_stale(artifact: Artifact) -> str | None:
     record = read_record(artifact.path)
     if record is None:
         return "built from unknown inputs"
+    if record == ({}, ""):
+        return "expired"
     before, now = record[0], artifact.all_inputs()
     reasons = [f"{name} changed" for name in now if name in before and before[name] != now[name]]
     reasons += [f"{name} is new" for name in now if name not in before]
@@ -115,6 +117,19 @@ def explain_stale(artifact: Artifact) -> str | None:
         return None
     more = f" and {len(reasons) - 3} more" if len(reasons) > 3 else ""
     return ", ".join(reasons[:3]) + more
+
+
+def expire(artifact: Artifact) -> None:
+    """Make `artifact` stale, for a reason that its inputs do not show."""
+    if artifact.record.exists():
+        with explain_disk(cache_dir()):
+            _write_record(artifact, {}, "")
+
+
+def _write_record(artifact: Artifact, inputs: Mapping[str, str], contents: str) -> None:
+    record = {"format": FORMAT, "inputs": inputs, "contents": contents}
+    with staged(artifact.record) as partial:
+        partial.write_text(json.dumps(record, indent=1) + "\n")
 
 
 @contextlib.contextmanager
@@ -163,7 +178,7 @@ def _publish(artifact: Artifact, built: Path) -> None:
     """Move `built` into the cache atomically: readers see the old file or the new file."""
     artifact.path.parent.mkdir(parents=True, exist_ok=True)
     contents = "" if artifact.final else digest_file(built)
-    record = {"format": FORMAT, "inputs": artifact.all_inputs(), "contents": contents}
+    inputs = artifact.all_inputs()
     # In this order: a crash in between leaves an artifact that counts as stale, not as fresh.
     artifact.record.unlink(missing_ok=True)
     # An unchanged file keeps its mtime, because a start upgrades a root disk if the software's
@@ -172,8 +187,7 @@ def _publish(artifact: Artifact, built: Path) -> None:
         built.unlink()
     else:
         move_file(built, artifact.path)
-    with staged(artifact.record) as partial:
-        partial.write_text(json.dumps(record, indent=1) + "\n")
+    _write_record(artifact, inputs, contents)
 
 
 def move_file(built: Path, target: Path) -> None:

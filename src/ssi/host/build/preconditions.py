@@ -20,6 +20,7 @@ ROOT_USED_MIB = 480
 """The allocated size of the default root image, which is a sparse file."""
 KERNEL_TREE_MIB = 2300
 COPIES_MIB = 100
+COMPILER_MIB = 128
 CLIENT_MIB = 64
 """The memory of `ssi` itself, and UML's overhead on top of its guest's memory."""
 
@@ -27,6 +28,11 @@ BUILDER = Demand(builder.MEMORY_MIB + CLIENT_MIB, 48, 128, file_mib=2048, addres
 DEMANDS = {
     "kernel": Demand(512, 16, 64, file_mib=512, address_mib=1024, cache_mib=100),
     "userland": BUILDER.then(Demand(cache_mib=1100)),
+    "sources": Demand(256, 8, 64, file_mib=128, address_mib=1024, cache_mib=150),
+    # The installation of the userland runs at the same time.
+    "patched": Demand(
+        builder.MEMORY_MIB + CLIENT_MIB + COMPILER_MIB, 64, 128, address_mib=1024, cache_mib=150
+    ),
     "ramdisk": BUILDER.then(Demand(cache_mib=50)),
     "tools": BUILDER.then(Demand(cache_mib=50)),
     "software": Demand(128, 8, 64, file_mib=64, address_mib=1024, cache_mib=60),
@@ -38,7 +44,9 @@ DEMANDS = {
 
 KEYRING = "debian-archive-keyring"
 IN_A_KERNEL = frozenset({"userland", "ramdisk", "tools", "root"})
-COMPILED = frozenset({"ramdisk", "software"})
+COMPILED = frozenset({"ramdisk", "software", "patched"})
+FOR_PATCHED = frozenset({"make", "patch", "xz-utils"})
+"""Those of the kernel's build tools that the patched programs need too."""
 
 
 class PendingBuild(Value):
@@ -49,7 +57,7 @@ class PendingBuild(Value):
     copied: frozenset[str] = frozenset()
     """The artifacts to copy from the package."""
     downloads: bool = False
-    """Whether the build installs packages from Debian's mirror."""
+    """Whether the build needs packages from Debian's mirror."""
     root_mib: int = 0
 
 
@@ -98,8 +106,10 @@ def list_needed_packages(build: PendingBuild) -> list[NeededPackage]:
     """Return the host's packages without which `build` would fail."""
     needs = {Need.RUN} if build.made & COMPILED else set()
     needs |= {Need.RUN, Need.BUILD} if "kernel" in build.made else set()
+    names = FOR_PATCHED if "patched" in build.made else frozenset()
+    needed = (one for one in read_packages() if one.need in needs or one.name in names)
     # The user's own sources, or a mirror with its own key, need no keys of Debian.
-    return [one for one in read_packages() if one.need in needs and one.name != KEYRING]
+    return [one for one in needed if one.name != KEYRING]
 
 
 def _examine_sources(build: PendingBuild) -> Iterator[Check]:

@@ -37,6 +37,8 @@ PACKAGES = ("node", "common")
 """Our packages in the ramdisk; the rest of `ssi` is for the host."""
 
 OURS = "/usr/lib/ssi"
+PATCHED = f"{OURS}/patched"
+"""The directory of the programs that `ssi build` compiles from Debian's sources and our patches."""
 COMPILED = ("joins.so", "controld.so", "notifier")
 PROGRAM_DIRECTORIES = "/usr/sbin:/usr/bin"
 LIBRARY_DIRECTORIES = ("usr/lib/*-linux-gnu", "usr/lib64", "usr/lib")
@@ -69,6 +71,7 @@ class Manifest(wire.Value):
     """The contents of manifest.toml, which lists the system's files that go into the ramdisk."""
 
     busybox: str
+    patched: tuple[str, ...]
     programs: tuple[str, ...]
     libraries: tuple[str, ...]
     directories: tuple[str, ...]
@@ -92,16 +95,6 @@ def check_kernel_version(text: str) -> str:
     if not KERNEL_VERSION.fullmatch(text):
         raise UsageError(f"{text!r} is not a kernel version", hint="`uname -r` shows a version")
     return text
-
-
-def check_corosync(version: str) -> None:
-    """Raise BuildError if `corosync -v` says that corosync lacks the nodes' transport."""
-    if "without_udpu" in version.split():
-        raise BuildError(
-            "the distribution's corosync is built without the UDP transport, which the nodes need",
-            hint="build the root image from Debian 13; docs/internals/size.md describes the "
-            "alternatives",
-        )
 
 
 def real_place(path: str) -> str:
@@ -165,7 +158,8 @@ class RamdiskBuilder:
                 self._add(cpio.make_file(target, path.read_bytes, executable=executable))
 
     def _add_programs(self) -> None:
-        check_corosync(call(str(find_program("corosync")), "-v"))
+        for name in self._manifest.patched:
+            self._add_elf(Path(PATCHED, name), f"/usr/sbin/{name}")
         for name in self._manifest.programs:
             self._add_elf(find_program(name))
         for name in self._manifest.optional:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from ssi.common.errors import UsageError
 from ssi.host.build import compiled, native, overlay
+from ssi.host.build.base import list_daemons, place_patched
 from ssi.host.build.digest import (
     digest_file,
     digest_files,
@@ -16,7 +17,9 @@ from ssi.host.build.digest import (
 )
 from ssi.host.build.installer import Installation, install
 from ssi.host.build.options import SUITE, BuildOptions, Report
+from ssi.host.build.patched import list_versions, sources_artifact
 from ssi.host.build.plan import Artifact
+from ssi.host.build.ramdisk import PATCHED
 from ssi.host.build.recipe import read_recipe
 from ssi.host.disk import make_blank
 from ssi.host.paths import NATIVE, TOP
@@ -34,6 +37,8 @@ PHASES = {"format": 1, "unpack": 2, "write": 3}
 def software_artifact(options: BuildOptions, tools: Artifact) -> Artifact:
     """Return the tar with our own files. It stays in the cache to upgrade persistent root disks."""
     recipe = read_recipe(options.recipe)
+    # cluster_mkinitrd needs the daemons.
+    daemons, sources = list_daemons(), sources_artifact()
     own = Path(__file__).parent
     inputs = {
         **{name: digest_file(path) for path, name in overlay.list_overlay(recipe)},
@@ -49,11 +54,14 @@ def software_artifact(options: BuildOptions, tools: Artifact) -> Artifact:
     def build(work: Path, report: Report) -> Path:
         report.step("compile ssi's programs for the root image")
         target = work / "software.tar"
-        overlay.write_overlay(recipe, tools.path, target)
+        versions = work / "versions"
+        versions.write_text("".join(f"{line}\n" for line in list_versions(sources.path)))
+        patched = {**place_patched(daemons), f"{PATCHED}/versions": versions}
+        overlay.write_overlay(recipe, tools.path, patched, target)
         return target
 
     file = f"root/{options.suite if options.recipe else SUITE}/software.tar"
-    return Artifact("software", file, inputs, build, (tools,))
+    return Artifact("software", file, inputs, build, (tools, *daemons, sources))
 
 
 def describe_origin(origin: Path) -> str:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ssi.common.calling import call
 from ssi.common.tools import TOOLS
-from ssi.host.build.ramdisk import find_program, list_libraries
+from ssi.host.build.ramdisk import PATCHED, find_program, list_libraries
 
 BIN, LIB = Path(TOOLS, "bin"), Path(TOOLS, "lib")
 USUAL_LOADER, LOADER = Path("/lib64/ld-linux-x86-64.so.2"), Path(TOOLS, "ld.so")
@@ -26,7 +26,6 @@ path."""
 
 PROGRAMS = (
     "busybox",
-    "criu",
     "python3",
     "systemctl",
     "systemd-sysusers",
@@ -199,7 +198,7 @@ def collect() -> None:
     """Fill TOOLS."""
     BIN.mkdir(parents=True)
     LIB.mkdir()
-    programs = [*map(find_program, PROGRAMS)]
+    programs = [Path(PATCHED, "criu"), *map(find_program, PROGRAMS)]
     named = [Path("/usr/lib/x86_64-linux-gnu", name) for name in LIBRARIES]
     named += _find_modules(EXTENSIONS)
     for path in programs:

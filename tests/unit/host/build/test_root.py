@@ -31,7 +31,7 @@ def test_overlay_is_the_same_each_time(tmp_path: Path) -> None:
     paths = [tmp_path / "1.tar", tmp_path / "2.tar"]
     tarfile.open(tmp_path / "tools", "w").close()
     for path in paths:
-        overlay.write_overlay(recipe, tmp_path / "tools", path)
+        overlay.write_overlay(recipe, tmp_path / "tools", {}, path)
     assert paths[0].read_bytes() == paths[1].read_bytes()
     with tarfile.open(paths[0]) as tar:
         members = {member.name: member for member in tar}
@@ -151,7 +151,7 @@ def test_a_disk_that_is_in_use_gets_no_new_file_system() -> None:
 
 
 def test_manifest() -> None:
-    assert "corosync" in Manifest.from_toml(MANIFEST.read_text()).programs
+    assert "corosync" in Manifest.from_toml(MANIFEST.read_text()).patched
     with pytest.raises(UsageError, match="unknown key other"):
         Manifest.from_toml("other = 1\n" + MANIFEST.read_text())
 
