@@ -40,6 +40,8 @@ def on_hello(state: State, member: Member, hello: Hello) -> None:
         state.emit(WriteLog(f"node{node}: ssid was restarted", logging.WARNING))
         state.journals.on_lost(node)
         _repeat_orders(state, node)
+    if state.is_stopping:
+        state.emit(Tell(node, LeaveCluster()))
 
 
 def _repeat_orders(state: State, node: int) -> None:
@@ -48,8 +50,6 @@ def _repeat_orders(state: State, node: int) -> None:
     state.emit(Tell(node, ExpectedVotes(state.arbiter.expected_votes)))
     for death in state.deaths.values():
         state.emit(Tell(node, death))
-    if state.is_stopping:
-        state.emit(Tell(node, LeaveCluster()))
 
 
 def _reach(state: State, member: Member, stage: Stage) -> None:
