@@ -23,6 +23,7 @@ class HostTimeline:
         self._supervisor = supervisor
         self._numbers = itertools.count(1)
         self.events = collections.deque[Event](maxlen=REMEMBERED)
+        self._up: set[int] = set()
         if supervisor.spec.separate:
             supervisor.lines.watchers.append(self._on_phase)
             supervisor.on_death = self._on_death
@@ -40,9 +41,11 @@ class HostTimeline:
             self.add(EventKind.FAULT, node, text)
 
     def _on_phase(self, node: int, phase: str) -> None:
-        if phase == "ready":
+        if phase == "ready" and node not in self._up:  # a restarted ssid reports it again
+            self._up.add(node)
             self.add(EventKind.NODEUP, node, f"node{node} is up")
 
     def _on_death(self, live: LiveNode) -> None:
+        self._up.discard(live.number)
         how = "has shut down" if live.member.is_leaving else "has crashed"
         self.add(EventKind.NODEDOWN, live.number, f"node{live.number} {how}")
