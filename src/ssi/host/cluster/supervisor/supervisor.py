@@ -130,7 +130,7 @@ class Supervisor:
     async def crash(self, nodes: Collection[int]) -> None:
         """Kill `nodes`, as a power failure would; return when they are dead."""
         victims = [member for node, member in self.state.members.items() if node in nodes]
-        self.apply(life.kill_all, victims)
+        self.apply(life.on_remove, victims)
         await self.changes.wait_for(lambda: all(victim.is_gone for victim in victims))
 
     async def stop(self, *, timeout_s: float) -> list[int]:

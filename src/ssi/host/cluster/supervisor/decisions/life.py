@@ -95,6 +95,13 @@ def kill_all(state: State, members: Iterable[Member]) -> None:
         kill(state, member)
 
 
+def on_remove(state: State, members: Iterable[Member]) -> None:
+    """A user crashes these members."""
+    for member in members:
+        member.is_removed = True
+        kill(state, member)
+
+
 def on_dying(state: State, member: Member, why: str) -> None:
     """Kill a node that reports a fatal error, so that other nodes need not wait for its exit."""
     kill(state, member, why)

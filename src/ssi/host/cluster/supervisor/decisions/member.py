@@ -99,6 +99,8 @@ class Member:
     stage: Stage = Stage.BOOTING
     is_clean: bool = False
     """Whether the node has reported that it has stopped writing, so that it may be switched off."""
+    is_removed: bool = False
+    """Whether a user has crashed this incarnation."""
     has_disk: bool = True
     boot: str = ""
     """The ID of this boot, as the node reports it."""

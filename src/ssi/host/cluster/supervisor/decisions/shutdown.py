@@ -43,7 +43,8 @@ def on_death(state: State, member: Member) -> None:
     if state.spec.separate:  # a standalone node reboots alone, and may be started again later
         if member.number in state.rebooting and not state.is_stopping:
             state.rebooting.remove(member.number)
-            state.reboots.append(Reboot(_start_each(state, [member.number]), ()))
+            if not member.is_removed:
+                state.reboots.append(Reboot(_start_each(state, [member.number]), ()))
     elif member.is_leaving and not (state.members or state.rebooting or state.is_stopping):
         state.emit(Finish())
 
@@ -83,7 +84,8 @@ def _continue_reboot(state: State, reboot: Reboot) -> None:
     for start in [one for one in reboot.starts if one.step is StartStep.DONE]:
         reboot.starts.remove(start)
         if start.error:
-            for node in start.nodes:
+            removed = {node for node, one in start.members.items() if one.is_removed}
+            for node in sorted({*start.nodes} - removed):
                 state.emit(ReportLoss(node, f"the node did not come up again: {start.error}"))
     if reboot.starts:
         return
