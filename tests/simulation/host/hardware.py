@@ -4,7 +4,6 @@
 import asyncio
 import contextlib
 
-from simulation.host.node import Node
 from ssi.common import totem
 from ssi.common.errors import SsiError
 from ssi.host.net.datagram import render_datagram
@@ -35,6 +34,7 @@ class Switch:
 
     async def send(self, number, frame):
         node = self.world.latest[number]
+        self.world.on_corosync_packet(node)
         # corosync drops a leave that comes at a bad moment.
         if node.is_plugged and self.world.chance(0.8):
             failed = totem.list_failed(frame[HEADER_BYTES:])
@@ -85,13 +85,14 @@ class Hosts:
     async def run_node(self, number, token_ms):
         assert number not in self._running, "a node has two kernels"
         assert not self.paused_at_s, "a kernel starts during a pause"
+        self.world.on_launch(number)
         self._running.add(number)
         try:
             await self.world.dawdle()
             if number in self.broken:
                 self.broken.remove(number)
                 raise SsiError(f"node{number} has no room")
-            yield Node(self.world, number, self.name_of(number), token_ms).virtual
+            yield self.world.node_class(self.world, number, self.name_of(number), token_ms).virtual
             await self.world.dawdle()
         finally:
             self._running.remove(number)

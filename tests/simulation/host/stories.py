@@ -22,6 +22,7 @@ class Story:
         self.random = world.random
         self.numbers = range(1, self.random.choice([2, 3, 3, 3, 4, 5, 5, FEW + 3]) + 1)
         self.hosts = self.random.choice([[MAIN], [MAIN, "a", "b"]])
+        self.acts = ACTS
 
     def _pick_some(self):
         return self.random.sample(self.numbers, self.random.randint(1, len(self.numbers)))
@@ -112,7 +113,8 @@ class Story:
         if world.chance(0.85):
             await world.wait(starting.done, "a request does not end")
         acts = []
-        for act in self.random.choices(list(ACTS), ACTS.values(), k=self.random.randint(2, 10)):
+        count = self.random.randint(2, 10)
+        for act in self.random.choices(list(self.acts), self.acts.values(), k=count):
             await asyncio.sleep(self.random.choice([0, 0.5, 3, 12]) * self.random.random())
             if living := world.list_living():
                 node = self.random.choice(living)

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """No node writes after it was declared dead, and each request ends, in random stories.
 
+Standalone nodes have stories and checks of their own.
+
 SIMULATION_RUNS and SIMULATION_SEED choose other runs than CI's; a failure names its seed.
 """
 
@@ -8,6 +10,8 @@ import os
 
 import pytest
 
+from simulation.host.standalone import StandaloneWorld
+from simulation.host.standalone_stories import play_standalone
 from simulation.host.stories import play_at_random
 from simulation.host.world import simulate
 from ssi.common.arbiter import Arbiter
@@ -23,6 +27,12 @@ def test_the_invariants_hold(caplog):
     for seed in range(SEED, SEED + RUNS):
         caplog.clear()
         simulate(play_at_random, seed)
+
+
+def test_the_invariants_of_standalone_nodes_hold(caplog):
+    for seed in range(SEED, SEED + RUNS):
+        caplog.clear()
+        simulate(play_standalone, seed, StandaloneWorld)
 
 
 # -- faults that the supervisor once had, which the simulation must find ---------------------------

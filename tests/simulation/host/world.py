@@ -9,6 +9,7 @@ from pathlib import Path
 
 from simulation.host.hardware import Hosts, Switch
 from simulation.host.locks import TICK_S, run_ring
+from simulation.host.node import Node
 from simulation.host.wires import Line, Loop
 from ssi.common import totem, wire
 from ssi.common.errors import SsiError
@@ -34,7 +35,10 @@ class NoPorts:
 
 
 class World:
-    """`seed` fixes all delays and choices."""
+    """A single system image. `seed` fixes all delays and choices."""
+
+    spec = SPEC
+    node_class = Node
 
     def __init__(self, seed, group):
         self.random = random.Random(seed)
@@ -48,7 +52,7 @@ class World:
         self.now_s = 0
         self.hosts = Hosts(self)
         self.switch = Switch(self)
-        self.supervisor = Supervisor(SPEC, bytes(32), self.hosts, self.switch, group)
+        self.supervisor = Supervisor(self.spec, bytes(32), self.hosts, self.switch, group)
         self.control = ControlServer(self.supervisor, NoPorts())
         self.requests = []
 
@@ -63,6 +67,12 @@ class World:
 
     def list_living(self):
         return [node for node in self.latest.values() if node.is_alive and node.is_plugged]
+
+    def on_launch(self, number):
+        """Check that a kernel may be started."""
+
+    def on_corosync_packet(self, node):
+        """Check that the supervisor may send a packet to this node's corosync."""
 
     # -- for stories ---------------------------------------------------------------------------
 
@@ -161,12 +171,12 @@ class World:
                 assert boot.is_harmed or boot.going, f"the healthy node{node} is killed: {loss}"
 
 
-def simulate(story, seed):
+def simulate(story, seed, world_class=World):
     """Play `story`, a coroutine function that takes the world."""
 
     async def run():
         async with asyncio.TaskGroup() as group:
-            await World(seed, group).play(story)
+            await world_class(seed, group).play(story)
 
     try:
         with asyncio.Runner(loop_factory=Loop) as runner:
