@@ -16,6 +16,7 @@ from typing import Any
 from ssi import testing
 from ssi.host.build.artifacts import plan_userland
 from ssi.host.build.options import BuildOptions
+from ssi.host.cluster.kinds import choose_kind
 from ssi.host.disk import copy_disk
 from ssi.host.paths import cache_dir, using_directories
 from ssi.testing import Job, NodeLost, wait_until
@@ -125,7 +126,7 @@ class Cluster(testing.Cluster):
     def __init__(self, ssi: Ssi, number: int, count: int, options=()) -> None:
         """With a `number`, the person has started the cluster, perhaps by an older version."""
         super().__init__(count, data=0, options=options)
-        self.is_separate = "--separate" in options
+        self._kind = choose_kind(separate="--separate" in options)
         self.ssi = ssi
         self.number = number
         self.uses_exec = bool(number)

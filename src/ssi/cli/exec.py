@@ -102,7 +102,7 @@ def run(args: argparse.Namespace) -> int:
             raise UsageError(
                 "-it and --ramdisk work on only one node at a time", hint="give a single node"
             )
-        if (spec := place.read_spec()) and spec.separate:
+        if not place.read_kind().shares_processes:
             manner = Manner(input=False, timeout_s=args.timeout)
             return max(run_command(place, node, argv, manner) for node in sorted(nodes))
         argv = ["onall", "-n", fold_nodes(nodes), "--", *argv]

@@ -51,6 +51,6 @@ def run(args: argparse.Namespace) -> int:
     number, pids = parse_signal(args.signal), [str(parse_pid(pid)) for pid in args.pids]
     place = choose_running(args.cluster)
     kill, manner = ["kill", "-s", str(int(number))], Manner(input=False)
-    if (spec := place.read_spec()) and spec.separate:
+    if not place.read_kind().shares_processes:
         return max(run_command(place, int(pid) // FIRST_PID, [*kill, pid], manner) for pid in pids)
     return run_command(place, min(list_ready(place)), [*kill, *pids], manner)

@@ -108,7 +108,8 @@ def _stop_nodes(
     place: ClusterPlace, nodes: Collection[int], timeout_s: float | None
 ) -> tuple[list[int], list[object]]:
     """Stop some nodes; return the nodes that had to be killed, and the terminated processes."""
-    if (cluster := ask(place, GetStatus())).separate:
+    cluster = ask(place, GetStatus())
+    if not cluster.kind.shares_processes:  # no other node could take over
         return _power_off(place, nodes, timeout_s or 120), []
     staying = (row for row in cluster.nodes if row.node not in nodes)
     if all(row.host != MAIN for row in staying):

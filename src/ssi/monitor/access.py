@@ -42,6 +42,11 @@ class HostFacts(Record):
     events: Sequence[Event] = ()
     separate: bool = False
 
+    @property
+    def has_all_events(self) -> bool:
+        """Whether `events` is the whole event history, because the nodes keep no common one."""
+        return self.separate
+
 
 class Access(abc.ABC):
     """A monitor's means of running commands in its cluster. All methods raise SsiError."""

@@ -63,7 +63,7 @@ class MonitorState:
     @property
     def timeline(self) -> list[Event]:
         """The events of the cluster and of the host, by their times."""
-        beside = self.host.events if self.host and not self.host.separate else ()
+        beside = self.host.events if self.host and not self.host.has_all_events else ()
         return [*heapq.merge(self.events, beside, key=lambda event: event.time)]
 
     @property
@@ -134,11 +134,11 @@ class MonitorState:
     def _set_host(self, facts: HostFacts | None) -> None:
         known, self.host = self.host.events if self.host else (), facts
         if facts:
-            if facts.separate:
+            if facts.has_all_events:
                 self.events = collections.deque(facts.events, REMEMBERED)
             for event in facts.events:
                 if event not in known:
-                    (self.on_event if facts.separate else self.on_fault)(event)
+                    (self.on_event if facts.has_all_events else self.on_fault)(event)
         self.changes.notify()
 
     async def _follow_users(self) -> None:

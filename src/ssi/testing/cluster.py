@@ -20,6 +20,7 @@ from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.client.asking import Conversation, reach_running
 from ssi.host.cluster.client.job import Job, render_tail
+from ssi.host.cluster.kinds import choose_kind
 from ssi.host.cluster.requests import A, Answered, GetStatus, Remove
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.host.paths import TOP, name_directories, using_directories
@@ -103,8 +104,8 @@ class Cluster:
         project = Path(file or NAME)
         if data is None:
             given = read_project(project).options if project.exists() else {}
-            is_separate = given.get("separate") if separate is None else separate
-            data = None if "data" in given or is_separate else DATA
+            kind = choose_kind(separate=given.get("separate") if separate is None else separate)
+            data = None if "data" in given or kind.choose_data(None) else DATA
         self._options = StartOptions(
             nodes=_spell_amount(nodes),
             memory=_spell_amount(memory),
@@ -122,8 +123,7 @@ class Cluster:
         """All nodes that have been booted, including those that are currently down."""
         self.jobs: list[Job] = []
         """The jobs that `Node.spawn` has started."""
-        self.is_separate = bool(separate)
-        """Whether the nodes are standalone nodes."""
+        self._kind = self._options.kind
         self._faults = Injector(self)
         self._has_boot_failed = False
         self._forwarded: dict[tuple[int, int], int] = {}
@@ -131,6 +131,11 @@ class Cluster:
         self._is_kept = False
         self._directories = name_directories()
         """The directories in use at the start; a test may change HOME while the cluster runs."""
+
+    @property
+    def is_separate(self) -> bool:
+        """Whether the nodes are standalone nodes."""
+        return self._kind.separate
 
     @contextlib.contextmanager
     def _calling(self, verb: str) -> Iterator[io.StringIO]:
@@ -179,8 +184,8 @@ class Cluster:
             told = reporter.Reporter(remarks, on_slow_step=Cluster.on_slow_step)
             started = starting.start_cluster(options, told, is_for_test=True)
             if spec := started.place.read_spec():
-                self.is_separate = bool(spec.separate)
-                self._faults.has_warned = spec.separate is not None
+                self._kind = spec.kind
+                self._faults.must_warn = spec.warns_of_bypass
         check_status("start", 0 if started.is_whole else 1, remarks.getvalue())
         windows.open_windows(started.place.id, started.nodes, options.console, remarks)
         return started.place.id, started.nodes
@@ -303,12 +308,8 @@ class Cluster:
     def wait_for_services(self) -> None:
         """Wait until the enabled services have started. Raises CommandFailed if one has failed."""
         script = "systemctl is-system-running --wait || ! systemctl --failed"
-        for number in self._list_systems():
+        for number in self._kind.list_systems(self.status()):
             self.node(number).run("sh", "-c", script)
-
-    def _list_systems(self) -> list[int]:
-        """Return one node for each root file system."""
-        return sorted(self.status()) if self.is_separate else [min(self.status())]
 
     def install(self, *packages: str, node: Node | None = None) -> None:
         """Install Debian packages on all running nodes, or only on the standalone node `node`.
@@ -317,7 +318,7 @@ class Cluster:
         """
         from ssi.host.cluster.client import installing  # noqa: PLC0415 - as above
 
-        for number in [node.number] if node else self._list_systems():
+        for number in [node.number] if node else self._kind.list_systems(self.status()):
             installing.install_packages(self.control, number, packages)
 
     def snapshot(self, name: str) -> None:

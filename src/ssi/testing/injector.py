@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ssi.common.logline import now_us, render_time
-from ssi.host.cluster.faults import SINGLE_IMAGE, parse_fault
+from ssi.host.cluster.faults import BYPASS_WARNING, parse_fault
 from ssi.host.cluster.requests import Fault
 from ssi.testing.arguments import check_list, check_number, check_whole
 from ssi.testing.blocks import FaultBlock, warn
@@ -33,8 +33,8 @@ class Injector:
         self._cluster = cluster
         self.events: list[str] = []
         """The faults, crashes and boots so far, with their times."""
-        self.has_warned = True
-        """Whether the warning about faults in a single system image is no longer needed."""
+        self.must_warn = False
+        """Whether the warning about faults in a single system image is still to be given."""
 
     def note(self, *words: object) -> None:
         """Add an event."""
@@ -42,11 +42,11 @@ class Injector:
 
     def warn(self, fault: str, reasons: Sequence[str]) -> None:
         """Warn of each reason why a fault has no effect, and once of a single system image."""
-        if not self.has_warned:
-            self.has_warned = True
-            warn(SINGLE_IMAGE)
+        if self.must_warn:
+            self.must_warn = False
+            warn(BYPASS_WARNING)
         for reason in reasons:
-            if reason != SINGLE_IMAGE:
+            if reason != BYPASS_WARNING:
                 warn(f"{fault}: {reason}")
 
     def make_block(self, words: Sequence[str]) -> FaultBlock[None]:

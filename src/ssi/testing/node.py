@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
-from ssi.common.addresses import address_for_tests, node_address, node_name
+from ssi.common.addresses import node_name
 from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.job import (
     COMMAND_S,
@@ -71,7 +71,7 @@ class Node:
     @property
     def address(self) -> str:
         """The node's IP address on the network in which faults are injected."""
-        return (node_address if self.cluster.is_separate else address_for_tests)(self.number)
+        return self.cluster._kind.find_test_address(self.number)  # noqa: SLF001
 
     @property
     def is_up(self) -> bool:

@@ -35,7 +35,7 @@ def list_programs_logs(control: Path, status: ClusterStatus, nodes: Iterable[int
         if status.paused or node not in status.ready:
             yield f"node{node} is not running; use --ssi-keep to keep its disk"
             continue
-        files = "files" if status.separate or node == status.ready[0] else ""
+        files = "files" if node in status.kind.list_systems(status.ready) else ""
         text = "the node does not answer"
         with contextlib.suppress(SsiError, subprocess.TimeoutExpired):
             job = start_job(control, node, [f"{BIN}/sh", "-c", script, "sh", BIN, files])

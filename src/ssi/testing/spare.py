@@ -25,7 +25,7 @@ def _describe(options: Mapping[str, Any]) -> object:
 
 def may_boot_twice(cluster: Cluster) -> bool:
     """Return whether a second cluster like this one is cheap, and cannot affect the first."""
-    if not cluster.is_separate:
+    if cluster._kind.shares_root:  # noqa: SLF001 - not public
         return False
     spec = ClusterSpec.from_json((cluster.directory / "cluster.json").read_text())
     return not spec.publish and not spec.volumes

@@ -2,7 +2,6 @@
 """Standalone nodes, which have no corosync and no locks, and the checks that hold for them."""
 
 import collections
-import dataclasses
 import math
 
 from simulation.host.node import Node
@@ -105,7 +104,7 @@ class StandaloneSsid:
 class StandaloneWorld(World):
     """Nothing happens to a standalone node unless the node itself or a user has asked for it."""
 
-    spec = dataclasses.replace(SPEC, separate=True)
+    spec = SPEC.with_separate(separate=True)
     node_class = StandaloneNode
 
     def __init__(self, seed, group):

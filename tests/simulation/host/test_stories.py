@@ -13,10 +13,14 @@ import pytest
 from simulation.host.standalone import StandaloneWorld
 from simulation.host.standalone_stories import play_standalone
 from simulation.host.stories import play_at_random
-from simulation.host.world import simulate
+from simulation.host.world import World, simulate
 from ssi.common.arbiter import Arbiter
-from ssi.host.cluster.supervisor.decisions import fencing, reports
+from ssi.common.hostmessages import LeaveCluster
+from ssi.host.cluster.supervisor.decisions import detection, fencing, life, reports, starting
+from ssi.host.cluster.supervisor.decisions.effects import Finish, Tell
 from ssi.host.cluster.supervisor.decisions.exports import Exports
+from ssi.host.cluster.supervisor.decisions.rules import RingRules, StandaloneRules
+from ssi.host.cluster.supervisor.timeline import HostTimeline
 
 RUNS = int(os.environ.get("SIMULATION_RUNS", "150"))
 SEED = int(os.environ.get("SIMULATION_SEED", "1"))
@@ -83,13 +87,125 @@ FAULTS = {
 }
 
 
+def search(story, world_class):
+    for seed in range(MOST_SEARCHED):
+        simulate(story, seed, world_class)
+
+
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.__name__)
 def test_a_fault_is_found(monkeypatch, fault):
     fault(monkeypatch)
-
-    def search():
-        for seed in range(MOST_SEARCHED):
-            simulate(play_at_random, seed)
-
     with pytest.raises(AssertionError, match=FAULTS[fault]):
-        search()
+        search(play_at_random, World)
+
+
+# -- a breach of each check of standalone nodes ----------------------------------------------------
+
+
+def treat_many_as_a_ring(monkeypatch):
+    monkeypatch.setattr(StandaloneRules, "has_large_ring", RingRules.has_large_ring)
+
+
+def isolate_booting_nodes(monkeypatch):
+    monkeypatch.setattr(starting, "_find_apart", lambda state: frozenset(state.launching))
+
+
+def admit_at_hello(monkeypatch):
+    hello = reports.on_hello
+
+    def admit(state, member, message):
+        hello(state, member, message)
+        state.arbiter.saw(member.number, frozenset({member.number}))
+
+    monkeypatch.setattr(reports, "on_hello", admit)
+
+
+def tell_corosync_of_a_death(monkeypatch):
+    monkeypatch.setattr(StandaloneRules, "on_death", staticmethod(detection.on_death))
+
+
+def kill_all_at_a_death(monkeypatch):
+    def kill(_, state, __):
+        life.kill_all(state, state.members.values())
+
+    monkeypatch.setattr(StandaloneRules, "on_death", kill)
+
+
+def end_with_the_last_node(monkeypatch):
+    def finish(_, state, member):
+        if member.is_leaving and not (state.members or state.rebooting):
+            state.emit(Finish())
+
+    monkeypatch.setattr(StandaloneRules, "on_death", finish)
+
+
+def reboot_together(monkeypatch):
+    advance = StandaloneRules.advance
+
+    def wait_for_all(rules, state):
+        if not state.members:
+            advance(rules, state)
+
+    monkeypatch.setattr(StandaloneRules, "advance", wait_for_all)
+
+
+def forget_a_removal(monkeypatch):
+    monkeypatch.setattr(life, "on_remove", life.kill_all)
+
+
+def forget_the_removal_of_a_booting_node(monkeypatch):
+    remove = life.on_remove
+
+    def remove_or_kill(state, members):
+        remove(state, [member for member in members if member.is_leaving])
+        life.kill_all(state, members)
+
+    monkeypatch.setattr(life, "on_remove", remove_or_kill)
+
+
+def hide_a_stop_from_a_booting_node(monkeypatch):
+    hello = reports.on_hello
+
+    def hide(state, member, message):
+        hello(state, member, message)
+        if state.is_stopping and not message.restarted:
+            state.effects.remove(Tell(member.number, LeaveCluster()))
+
+    monkeypatch.setattr(reports, "on_hello", hide)
+
+
+def show_a_restarted_ssid_as_a_boot(monkeypatch):
+    on_phase = HostTimeline._on_phase
+
+    def show(timeline, node, phase):
+        timeline._up.clear()
+        on_phase(timeline, node, phase)
+
+    monkeypatch.setattr(HostTimeline, "_on_phase", show)
+
+
+def show_no_death(monkeypatch):
+    monkeypatch.setattr(HostTimeline, "_on_death", lambda *_: None)
+
+
+STANDALONE_FAULTS = {
+    treat_many_as_a_ring: "a standalone node gets AddJournals",
+    isolate_booting_nodes: "is isolated",
+    admit_at_hello: "a standalone node gets Vote",
+    tell_corosync_of_a_death: "gets a packet for corosync",
+    kill_all_at_a_death: "nobody asked to kill",
+    end_with_the_last_node: "the cluster ends unasked",
+    reboot_together: "does not reboot",
+    forget_a_removal: "nobody asked to boot",
+    forget_the_removal_of_a_booting_node: "the removed node.* is lost",
+    hide_a_stop_from_a_booting_node: "a stop kills a healthy node",
+    show_a_restarted_ssid_as_a_boot: "not shown just once",
+    show_no_death: "dies without an event",
+}
+
+
+@pytest.mark.parametrize("fault", STANDALONE_FAULTS, ids=lambda fault: fault.__name__)
+def test_a_fault_with_standalone_nodes_is_found(monkeypatch, fault):
+    fault(monkeypatch)
+    with pytest.raises(AssertionError, match=STANDALONE_FAULTS[fault]):
+        search(play_standalone, StandaloneWorld)

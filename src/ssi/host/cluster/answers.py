@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Message, Record
+from ssi.host.cluster.kinds import ClusterKind, choose_kind
 from ssi.host.cluster.losses import Loss
 from ssi.host.net.faults import Faults
 from ssi.host.remote.placement import MAIN
@@ -60,6 +61,11 @@ class ClusterStatus(ControlAnswer):
     owner: int = 0
     id: int = 0
     separate: bool = False
+
+    @property
+    def kind(self) -> ClusterKind:
+        """The kind of the cluster."""
+        return choose_kind(separate=self.separate)
 
     @property
     def running(self) -> list[int]:

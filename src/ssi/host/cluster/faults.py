@@ -26,7 +26,7 @@ from ssi.host.net.faults import (
 
 MAX_SKEW_US = 10_000 * UNITS_US["d"]
 
-SINGLE_IMAGE = (
+BYPASS_WARNING = (
     "the nodes form a single system image, so programs can bypass this fault: host names and "
     "localhost reach other nodes across a partition, only /data loses writes, and a sync on any "
     "node saves them. Use standalone nodes with separate=True (--separate), or silence this "

@@ -16,6 +16,7 @@ from typing import Any
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.wire import Value
+from ssi.host.cluster.kinds import SINGLE_IMAGE, ClusterKind, choose_kind
 from ssi.host.paths import make_own, runtime_dir, state_dir
 
 FIRST_ID = 10001
@@ -64,8 +65,19 @@ class ClusterSpec(Value):
     """The digest of the packages and the set-up script that were applied to the root disk."""
     owner: int = 0
     """The PID of a process whose exit stops and deletes the cluster; 0 for none."""
-    separate: bool | None = None
-    """Whether the nodes are standalone nodes; None if the user has not chosen."""
+    kind: ClusterKind = SINGLE_IMAGE
+    warns_of_bypass: bool = True
+    """Whether the first fault warns that programs can bypass it: the user has chosen no kind."""
+
+    @property
+    def separate(self) -> bool | None:
+        """The option that gives `kind` and `warns_of_bypass`, and is stored in their place."""
+        return self.kind.separate or (None if self.warns_of_bypass else False)
+
+    def with_separate(self, *, separate: bool | None) -> ClusterSpec:
+        """Return this spec with the fields that the option `separate` gives."""
+        kind = choose_kind(separate=separate)
+        return dataclasses.replace(self, kind=kind, warns_of_bypass=separate is None)
 
     @property
     def is_durable(self) -> bool:
@@ -74,7 +86,9 @@ class ClusterSpec(Value):
 
     def to_json(self) -> str:
         """Return the spec in the format of from_json."""
-        return json.dumps(dataclasses.asdict(self), default=os.fspath, indent=1)
+        fields = {**vars(self), "separate": self.separate}
+        del fields["kind"], fields["warns_of_bypass"]
+        return json.dumps(fields, default=os.fspath, indent=1)
 
     @classmethod
     def from_json(cls, text: str) -> ClusterSpec:
@@ -85,7 +99,8 @@ class ClusterSpec(Value):
         if address := fields.pop("address", None):  # an older version had a single address
             fields["addresses"] = [address]
         fields |= {key: tuple(value) for key, value in fields.items() if isinstance(value, list)}
-        return cls(**fields)
+        separate = fields.pop("separate", None)
+        return cls(**fields).with_separate(separate=separate)
 
 
 @dataclasses.dataclass(frozen=True, order=True, slots=True)
@@ -167,6 +182,11 @@ class ClusterPlace:
             return ClusterSpec.from_json(self.spec.read_text())
         except (OSError, ValueError, TypeError, KeyError):
             return None
+
+    def read_kind(self) -> ClusterKind:
+        """Return the kind of the last start; the default kind if `read_spec` finds none."""
+        spec = self.read_spec()
+        return spec.kind if spec else SINGLE_IMAGE
 
     def data(self, node: int) -> Path:
         """Return a node's data disk."""

@@ -271,7 +271,7 @@ class Switch:
                 shares = receiver, fault.reorder_ppm, fault.duplicate_ppm
                 await self._ask(_DISORDER, SwitchPort(PortKind.NODE, sender), *shares)
 
-    async def separate(self) -> None:
+    async def use_only_test_network(self) -> None:
         """Apply the test network's faults to all frames between nodes, for standalone nodes."""
         await self._ask(_SEPARATE, _NOWHERE)
 

@@ -7,7 +7,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from ssi.common.addresses import MTU, TEST_MTU, wire_argument
+from ssi.common.addresses import MTU, wire_argument
 from ssi.common.wire import Value
 
 DELAY_LOOP = "lpj=30000000"
@@ -79,7 +79,8 @@ class NodeSpec(Value):
     data: Path | None = None
     undo_log: int | None = None
     """The descriptor of the data disk's undo log."""
-    is_separate: bool = False
+    is_root_read_only: bool = False
+    mtu: int = MTU
     lock_file: int | None = None
     """The descriptor of the file through which standalone nodes lock the files of volumes."""
     extra: tuple[str, ...] = ()
@@ -99,23 +100,18 @@ class NodeWires(Value):
     notify: Path
 
 
-def choose_mtu(*, is_separate: bool) -> int:
-    """Return the MTU of a node's interface."""
-    return TEST_MTU if is_separate else MTU
-
-
 def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
     """Return the command that starts the node."""
     boot = [f"initrd={spec.ramdisk}"]
     if spec.root:
         # The flag c: several nodes write to the disk; DLM coordinates their writes.
-        boot.append(f"ubd0{'rc' if spec.is_separate else 'c'}={spec.root}")
+        boot.append(f"ubd0{'rc' if spec.is_root_read_only else 'c'}={spec.root}")
     boot.append(f"ubd1={spec.swap}")
     if spec.data:
         boot += [f"ubd2={spec.data}", "ssi.data=/dev/ubdc"]
     if spec.undo_log is not None:
         boot.append(f"undo_log=2,{spec.undo_log}")
-    boot.append(wire_argument(spec.node, wires.network, choose_mtu(is_separate=spec.is_separate)))
+    boot.append(wire_argument(spec.node, wires.network, spec.mtu))
     if spec.lock_file is not None:
         boot.append(f"lock_file={spec.lock_file}")
     kernel = KernelSpec(

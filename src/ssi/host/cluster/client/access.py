@@ -49,7 +49,7 @@ class HostAccess(Access):
             raise ClusterEnded(f"{self.name} has stopped") from error
 
     async def list_machines(self) -> Mapping[int, Access] | None:
-        if not (status := await self._read_status()).separate:
+        if (status := await self._read_status()).kind.shares_processes:
             return None
         return {node: HostAccess(self.place, node) for node in status.ready}
 

@@ -123,7 +123,7 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
         image = request.prepared or request.root
         if request.borrows:
             borrow_root(place, image)
-            if not request.spec.separate:
+            if request.spec.kind.shares_root:
                 make_changes(place)
         else:
             copy_root(place, image)
@@ -131,10 +131,9 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
             disk.unlink()
         return describe_image(request.root), _find_software(place.root, request.software)
     kept = ClusterSpec.from_json(place.spec.read_text())
-    if bool(kept.separate) != bool(request.spec.separate):
-        kind = "standalone nodes" if kept.separate else "a single system image"
+    if kept.kind is not request.spec.kind:
         raise SsiError(
-            f"the disks of cluster {place.id} were made for {kind}",
+            f"the disks of cluster {place.id} were made for {kept.kind.name}",
             hint="use `--again` to start it as before, `--new` to start another cluster, or "
             "`--fresh` to discard its data",
         )

@@ -13,11 +13,11 @@ from ssi.common.addresses import CLUSTER_ADDRESS, parse_cluster_address
 from ssi.common.errors import UsageError
 from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
 from ssi.common.wire import Value
+from ssi.host.cluster.kinds import STANDALONE_DATA, ClusterKind, choose_kind
 from ssi.host.cluster.spec import FIRST_ID, parse_cluster
 from ssi.host.project import NAME
 
 SWAP_MB = 64
-SEPARATE_DATA = "4G"
 MEMORY_MB = 160
 LEAST_MB = 128
 """With less, the ramdisk and the daemons leave no memory for a command."""
@@ -53,6 +53,11 @@ class StartOptions(Value):
     wait: bool = False
     owner: int = 0
     separate: bool | None = None
+
+    @property
+    def kind(self) -> ClusterKind:
+        """The kind of cluster that these options ask for."""
+        return choose_kind(separate=self.separate)
 
     @classmethod
     def from_arguments(cls, args: argparse.Namespace) -> Self:
@@ -168,7 +173,7 @@ def add_start_options(parser: argparse.ArgumentParser) -> None:
         "--separate",
         action=argparse.BooleanOptionalAction,
         help="start standalone nodes for tests, which share no files or processes; each writes to "
-        f"its own data disk (default size: {SEPARATE_DATA})",
+        f"its own data disk (default size: {STANDALONE_DATA})",
     )
     parser.add_argument(
         "-f",

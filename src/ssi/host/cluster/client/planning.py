@@ -23,7 +23,6 @@ from ssi.host.cluster.client.options import (
     LEAST_MB,
     MEMORY_MB,
     MIRROR_MB,
-    SEPARATE_DATA,
     SWAP_MB,
     StartOptions,
 )
@@ -85,21 +84,9 @@ def _choose_cpus(options: StartOptions, config: Config, reporter: Reporter) -> i
     return cpus
 
 
-def _choose_data(options: StartOptions) -> int:
-    """Return the data disks' size; raises UsageError for options that standalone nodes lack."""
-    if not options.separate:
-        return parse_data(options.data)
-    mib = parse_data(options.data or SEPARATE_DATA)
-    has_address = set(options.address or ()) - {CLUSTER_ADDRESS}
-    for is_wrong, why in (
-        (not mib, "need their own disks, so --data cannot be 0"),
-        (options.disks == 2, "have no shared root file system that --disks could mirror"),
-        (options.hosts, "must all run on one host"),
-        (has_address or select_published(options.publish, CLUSTER), "have no cluster address"),
-    ):
-        if is_wrong:
-            raise UsageError(f"standalone nodes {why}")
-    return mib
+def _uses_cluster_address(options: StartOptions) -> bool:
+    has_own = set(options.address or ()) - {CLUSTER_ADDRESS}
+    return bool(has_own or select_published(options.publish, CLUSTER))
 
 
 def _list_unbuilt(*, needs_root: bool) -> tuple[str, ...]:
@@ -136,7 +123,11 @@ def plan_start(
     count = parse_number(nodes, "number of nodes", disks, MAX_NODE)
     names = [] if options.hosts is None else parse_hosts(options.hosts)
     hosts = place_nodes(count, names, disks)
-    data, volumes = _choose_data(options), [parse_volume(text) for text in options.volume]
+    kind = options.kind
+    data = parse_data(kind.choose_data(options.data))
+    has_address = _uses_cluster_address(options)
+    kind.check_start(data_mib=data, disks=disks, has_hosts=bool(names), has_address=has_address)
+    volumes = [parse_volume(text) for text in options.volume]
     check_volumes(volumes)
     given, kept = find_given_root(settings, config), find_kept_root(settings)
     origin, cached = project.root if project else None, find_artifacts().root
@@ -145,7 +136,7 @@ def plan_start(
     if IS_PACKAGE and not has_all:  # in a checkout, the user says when to build
         unbuilt = _list_unbuilt(needs_root=not (given or origin or (kept and not cached)))
     image = kept or given or (None if origin or "root" in unbuilt else cached)
-    may_borrow = options.owner and (options.separate or (is_for_test and disks == 1))
+    may_borrow = options.owner and (not kind.shares_root or (is_for_test and disks == 1))
     return StartPlan(
         nodes=count,
         host_names=tuple(names),

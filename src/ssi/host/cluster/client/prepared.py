@@ -162,8 +162,8 @@ def find_base(request: StartRequest) -> Path:
     is_stale = software and not has_software(root, software)
     if not (is_stale or find_clusters_root(root)):
         return root
-    # The installer also replays the journals, which standalone nodes cannot do.
-    tar = software if is_stale or spec.separate else None
+    # The installer also replays the journals, which nodes cannot do on a read-only disk.
+    tar = software if is_stale or not spec.kind.shares_root else None
 
     def make(target: Path) -> None:
         with copying_root(root, target) as copy:

@@ -105,11 +105,10 @@ def _request(
         data_mib=plan.data_mib,
         volumes=tuple(map(str, plan.volumes)),
         owner=options.owner,
-        separate=options.separate,
         publish=tuple(options.publish),
         guarded=plan.guarded,
         addresses=tuple(dict.fromkeys(options.address or [CLUSTER_ADDRESS])),
-    )
+    ).with_separate(separate=options.separate)
     software = built.software if ramdisk == built.ramdisk else None
     nodes = tuple(range(1, plan.nodes + 1))
     return StartRequest(nodes, spec, root, options.fresh, software, plan.hosts)
@@ -130,7 +129,7 @@ def _may_borrow(spec: ClusterSpec, *, is_for_test: bool) -> bool:
     """Return whether a cluster can do without a copy of its root image."""
     if not spec.owner:  # the cluster may outlive the image in the cache
         return False
-    if spec.separate:
+    if not spec.kind.shares_root:
         return True
     return is_for_test and spec.disks == 1 and can_keep_changes(spec.kernel)
 
@@ -203,6 +202,6 @@ def start_cluster(
             )
     for note in notes:
         reporter.tell(note)
-    asked = nodes if options.separate else nodes[:1]
+    asked = request.spec.kind.list_systems(nodes)
     is_serving = not options.wait or all(_wait_services(place, node, reporter) for node in asked)
     return StartedCluster(place, nodes, is_whole=is_serving and len(nodes) == len(request.nodes))

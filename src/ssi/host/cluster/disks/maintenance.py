@@ -105,7 +105,7 @@ def run_inside(
     with stopped(place) as lock:
         more = {"ubd2": place.data(node)} if place.data(node).exists() else {}
         mounts = [MOUNT, "mount -t ext4 /dev/ubdc /sysroot/data"] if more else [MOUNT]
-        if (spec := place.read_spec()) and spec.separate:
+        if not place.read_kind().shares_root:
             if not more:
                 raise SsiError(f"node{node} has never run in cluster {place.id}")
             mounts = [f"mount-separate {node} /dev/ubdc rw"]
@@ -142,7 +142,7 @@ def check_root(place: ClusterPlace, *, repair: bool) -> Finding:
 
 def grow_root(place: ClusterPlace, size_mib: int) -> None:
     """Enlarge the root disk and its file system. An interrupted call may be repeated."""
-    if (spec := place.read_spec()) and spec.separate:
+    if not place.read_kind().shares_root:
         raise SsiError(
             "the root file system of standalone nodes cannot grow: they write only to their data "
             "disks",

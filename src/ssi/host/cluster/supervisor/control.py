@@ -88,6 +88,7 @@ class ControlServer:
     def __init__(self, supervisor: Supervisor, publishing: Publishing) -> None:
         self._supervisor = supervisor
         self._state = supervisor.state
+        self._kind = supervisor.spec.kind
         self._publishing = publishing
         self._started = time.time()
         # `ssi start` may have died before sending its request.
@@ -236,7 +237,7 @@ class ControlServer:
         started = False
         self._deadline.cancel()
         try:
-            if not self._state.spec.separate:
+            if self._kind.has_cluster_address:
                 await self._publishing.open(select_published(self._state.spec.publish, CLUSTER))
             answer = await self._boot(request.nodes, request.hosts or {}, line)
             started = not answer.cancelled
@@ -283,7 +284,7 @@ class ControlServer:
             id=self._supervisor.spec.id,
             started=self._started,
             owner=self.owner.pid,
-            separate=bool(self._state.spec.separate),
+            separate=self._kind.separate,
             paused=self._supervisor.pausing.explain(),
             nodes=[status.describe_node(self._state, live, full_disk) for _, live in nodes],
             published=status.list_published(self._state, self._publishing.ports),
@@ -313,8 +314,7 @@ class ControlServer:
         injected = self._testbed.injected
         lost = {node: loss.why for node, loss in self._supervisor.losses.items()}
         troubles = {node: status.explain_trouble(self._state, live) for node, live in nodes.items()}
-        is_separate = bool(self._state.spec.separate)
-        networks = {} if is_separate else {"interconnect": faults.dump()}
+        networks = {"interconnect": faults.dump()} if self._kind.has_interconnect else {}
         return HostFacts(
             phases={node: live.member.stage.shown for node, live in nodes.items()},
             troubles=lost | {node: trouble for node, trouble in troubles.items() if trouble},
@@ -323,7 +323,7 @@ class ControlServer:
             paused=self._supervisor.pausing.explain(),
             hosts=self._supervisor.hosts.list_names(),
             events=[*self._testbed.timeline.events],
-            separate=is_separate,
+            separate=self._kind.separate,
         )
 
     async def _exec(self, request: Exec, line: Line) -> None:
@@ -345,7 +345,7 @@ class ControlServer:
         return answer
 
     async def _net(self, request: Net, _: Line) -> NetFaults:
-        if self._state.spec.separate:
+        if not self._kind.has_interconnect:
             raise SsiError("standalone nodes have no interconnect", hint="use `ssi fault`")
         if (faults := request.faults) is not None:
             await self._supervisor.switch.apply(faults)
@@ -355,7 +355,7 @@ class ControlServer:
 
     async def _publish(self, request: Publish, _: Line) -> PublishedPorts:
         ports = [Published.from_text(text) for text in request.ports]
-        if ports and self._state.spec.separate:
+        if ports and not self._kind.has_cluster_address:
             raise SsiError(
                 "standalone nodes have no cluster address",
                 hint="forward a port to one node with `ssi start -p PORT@NODE`",

@@ -17,10 +17,10 @@ from ssi.common.mirrordisk import STORAGE_NODES
 from ssi.host.build.ext4 import make_ext4
 from ssi.host.build.virtiofsd import virtiofsd_argv
 from ssi.host.capacity import check_room
-from ssi.host.cluster.disks import changes
 from ssi.host.cluster.disks.images import HeldImage
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor.background import attempt, keep_running
+from ssi.host.cluster.supervisor.roots import RootAccess, choose_root
 from ssi.host.disk import PRIVATE, make_blank
 from ssi.host.net.published import select_published
 from ssi.host.net.switch import Switch
@@ -30,7 +30,7 @@ from ssi.host.remote.messages import BootKernel, CheckHost
 from ssi.host.remote.placement import MAIN, parse_host
 from ssi.host.syscalls import memfd_create
 from ssi.host.uml.backtrace import log_backtrace
-from ssi.host.uml.cmdline import NodeSpec, choose_mtu
+from ssi.host.uml.cmdline import NodeSpec
 from ssi.host.uml.cpus import Cpus
 from ssi.host.uml.node import VirtualNode, run_node
 from ssi.host.uml.pauses import Pauses
@@ -55,15 +55,16 @@ class Hosts:
         self._place = ClusterPlace(spec.id)
         self._switch = switch
         self._group = group
-        self._root = root
+        self._root_lock = root
+        self._root = choose_root(spec, root)
         self._kernel = HeldImage(spec.kernel, self._place.state / "linux")
         self._ramdisk = HeldImage(spec.ramdisk, self._place.state / "ramdisk")
         self.notes: list[str] = []
         """Notes on missing features, for the user who starts the cluster."""
         self._cpus = Cpus(spec.cpus)
         self._pauses = Pauses()
-        self._has_changes = self._place.changes.exists()
-        self._lock_file = memfd_create("locks") if spec.separate else None
+        self._lock_file = None if spec.kind.has_interconnect else memfd_create("locks")
+        """Takes the place of the DLM for the locks on files in volumes."""
         self.read_clock = self._pauses.read_clock
         self._volumes = sorted(map(parse_volume, spec.volumes), key=lambda volume: volume.target)
         self._tasks = [
@@ -99,13 +100,10 @@ class Hosts:
 
     def disk_of(self, node: int) -> Path | None:
         """Return the file that `node` gets as its root disk; None if it has no direct access."""
-        if self._spec.separate:  # a build may replace a borrowed image
-            return Path(f"/proc/self/fd/{self._root}")
-        if self._spec.disks > 1:
-            return self._place.half(node) if node in STORAGE_NODES else None
-        if self.name_of(node) != MAIN:
-            return None
-        return self._place.changes if self._has_changes else self._place.root
+        return self._find_root(node).disk
+
+    def _find_root(self, node: int) -> RootAccess:
+        return self._root.find_access(node, is_remote=self.name_of(node) != MAIN)
 
     @contextlib.contextmanager
     def booting(self, nodes: Collection[int]) -> Iterator[None]:
@@ -189,7 +187,7 @@ class Hosts:
     @contextlib.asynccontextmanager
     async def _uplinked(self, node: int) -> AsyncIterator[None]:
         """Give `node` its uplink, or record why it has none; raises PortTaken."""
-        uplink = uplink_of_node(node, choose_mtu(is_separate=bool(self._spec.separate)))
+        uplink = uplink_of_node(node, self._spec.kind.mtu)
         published = select_published(self._spec.publish, node)
         async with contextlib.AsyncExitStack() as stack:
             try:
@@ -209,6 +207,7 @@ class Hosts:
         data = place.data(node) if cluster.data_mib else None
         if data and not data.exists():
             await asyncio.to_thread(make_ext4, data, cluster.data_mib << 20)
+        root = self._find_root(node)
         serving_mib = SERVING_MIB * sum(name != MAIN for name in self._names.values())
         async with contextlib.AsyncExitStack() as stack:
             devices = await stack.enter_async_context(self._serving_volumes(node, umid))
@@ -217,7 +216,8 @@ class Hosts:
                 node=node,
                 kernel=self._kernel.find(),
                 ramdisk=self._ramdisk.find(),
-                root=self.disk_of(node),
+                root=root.disk,
+                is_root_read_only=root.is_read_only,
                 swap=place.swap(node),
                 memory_mib=cluster.memory_mib + serving_mib,
                 umid=umid,
@@ -228,14 +228,14 @@ class Hosts:
                 pauses=self._pauses.file,
                 data=data,
                 undo_log=undo_log.fileno() if undo_log else None,
-                is_separate=bool(cluster.separate),
+                mtu=cluster.kind.mtu,
                 lock_file=self._lock_file,
                 extra=(*self._list_parameters(node, token_ms), *devices.values()),
             )
             async with run_node(
                 spec,
                 network=await self._switch.attach(node),
-                held=self._root,
+                held=self._root_lock,
                 console_log=place.console_log(node),
                 uml_log=place.uml_log(node),
             ) as virtual:
@@ -284,16 +284,7 @@ class Hosts:
         yield f"ssi.token_ms={token_ms}"
         if not self._spec.is_durable:
             yield "disk_flush=0"
-        if self._spec.separate:
-            yield "ssi.root=separate"
-        elif self._spec.disks > 1:
-            yield "ssi.root=mirror"
-            if node in STORAGE_NODES:
-                yield "ssi.half=/dev/ubda"
-        elif not self.disk_of(node):
-            yield "ssi.root=served"
-        elif self._has_changes:
-            yield f"{changes.PARAMETER}={self._root}"
+        yield from self._find_root(node).parameters
         if self._volumes:
             yield f"ssi.volumes={render_targets(self._volumes)}"
         yield f"ssi.address={','.join(self._spec.addresses)}"

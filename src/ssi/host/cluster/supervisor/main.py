@@ -47,8 +47,8 @@ async def _run(place: ClusterPlace, ready: int, root: int) -> int:
     spec = ClusterSpec.from_json(place.spec.read_text())
     async with Switch.running() as switch, asyncio.TaskGroup() as group:
         key = read_key(place)
-        if spec.separate:
-            await switch.separate()
+        if not spec.kind.has_interconnect:
+            await switch.use_only_test_network()
         hosts = Hosts(spec, switch, group, root)
         publishing = Publishing(switch, spec.addresses, group)
         supervisor = Supervisor(spec, key, hosts, switch, group)

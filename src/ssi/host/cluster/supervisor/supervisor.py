@@ -19,6 +19,7 @@ from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor.channels import ControlChannels
 from ssi.host.cluster.supervisor.decisions import effects, life, machine, shutdown, starting
+from ssi.host.cluster.supervisor.decisions.rules import choose_rules
 from ssi.host.cluster.supervisor.decisions.state import PendingStart, Site, StartStep, State
 from ssi.host.cluster.supervisor.hosts import Hosts
 from ssi.host.cluster.supervisor.livenode import LiveNode
@@ -48,7 +49,7 @@ class Supervisor:
         self.place = ClusterPlace(spec.id)
         self.hosts = hosts
         self.switch = switch
-        self.state = State(spec, key, str(self.place.logs))
+        self.state = State(spec, choose_rules(spec.kind), key, str(self.place.logs))
         self.changes = Changes()
         self.nodes: dict[int, LiveNode] = {}
         self.lines = ControlChannels(self.state, self.apply, self.nodes, self.place)

@@ -26,7 +26,7 @@ from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher, Tagged
 from ssi.host.cluster.answers import ControlAnswer, TaskStacks
 from ssi.host.cluster.faults import (
-    SINGLE_IMAGE,
+    BYPASS_WARNING,
     Injected,
     SpoilDisk,
     TearWrites,
@@ -77,7 +77,7 @@ class TestBedServer:
         self._given: list[_Given] = []
         """The changes since the faults were last healed."""
         self._ever_run: set[int] = set()
-        self._has_warned = supervisor.spec.separate is not None
+        self._must_warn = supervisor.spec.warns_of_bypass
         self.timeline = HostTimeline(supervisor)
         self._injecting = asyncio.Lock()
         self._serials = itertools.count(1)
@@ -178,8 +178,8 @@ class TestBedServer:
     def _explain_new(self, request: Fault) -> Iterator[str]:
         for change in request.changes:
             if any(Injected().after(change).render()):
-                yield "" if self._has_warned else SINGLE_IMAGE
-                self._has_warned = True
+                yield BYPASS_WARNING if self._must_warn else ""
+                self._must_warn = False
                 yield explain_futility(change, self._ever_run)
             elif request.block and not isinstance(change, Heal):
                 yield "the fault's amount is zero, or rounds to zero"
@@ -207,7 +207,7 @@ class TestBedServer:
             return ""
         if live:
             return "the fault affected no request: no program read from or synced that disk"
-        way = "" if self._supervisor.spec.separate else " through `node.address`"
+        way = " through `node.address`" if self._supervisor.spec.kind.has_interconnect else ""
         return f"the fault affected no packet: no program sent any on these links{way}"
 
     async def _obey(self, request: Fault, ended: Collection[_Given]) -> None:

@@ -24,7 +24,7 @@ class HostTimeline:
         self._numbers = itertools.count(1)
         self.events = collections.deque[Event](maxlen=REMEMBERED)
         self._up: set[int] = set()
-        if supervisor.spec.separate:
+        if not supervisor.spec.kind.has_interconnect:  # else the replicated state has these events
             supervisor.lines.watchers.append(self._on_phase)
             supervisor.on_death = self._on_death
 

@@ -47,8 +47,7 @@ def on_heard(state: State, witness: Member, report: Heard, silent: Mapping[int, 
 def on_death(state: State, member: Member) -> None:
     """Make the other nodes form a ring without a dead member."""
     state.suspects.forget(member.number)
-    if not state.spec.separate:
-        _take_out(state, member.number, state.members.values())
+    _take_out(state, member.number, state.members.values())
 
 
 def advance(state: State) -> None:

@@ -134,6 +134,7 @@ def bury(state: State, member: Member) -> bool:
         return False
     member.phase = Dead(phase.boot_failure, reboots=member.is_leaving and node in state.rebooting)
     del state.members[node]
+    state.reboot_awaits.discard(member)
     state.exports.died(node)
     state.arbiter.died(node)
     state.journals.on_lost(node)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Concatenate, ParamSpec, Protocol
 
 from ssi.common.arbiter import Order
-from ssi.host.cluster.supervisor.decisions import detection, fencing, life, shutdown, starting
+from ssi.host.cluster.supervisor.decisions import detection, fencing, life, starting
 from ssi.host.cluster.supervisor.decisions.effects import Effect, Tell, WriteLog
 from ssi.host.cluster.supervisor.decisions.state import State
 from ssi.host.net.faults import Faults
@@ -60,12 +60,11 @@ def _apply_rules(state: State) -> None:
     state.wake_s = math.inf
     for member in list(state.members.values()):
         if life.bury(state, member):
-            detection.on_death(state, member)
-            shutdown.on_death(state, member)
+            state.rules.on_death(state, member)
     detection.advance(state)
     fencing.advance(state)
     starting.advance(state)
-    shutdown.advance(state)
+    state.rules.advance(state)
     _give_orders(state)
 
 

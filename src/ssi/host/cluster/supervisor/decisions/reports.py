@@ -34,7 +34,7 @@ def on_hello(state: State, member: Member, hello: Hello) -> None:
     state.emit(Tell(node, Key(state.key)))
     if state.token_ms != state.spec.token_ms:
         state.emit(Tell(node, TokenTime(state.token_ms)))
-    if state.spec.disks == 1 and not state.spec.separate:  # a mirror needs no exports
+    if state.spec.disks == 1:  # a mirror needs no exports
         state.exports.greeted(node, member.boot, has_disk=member.has_disk)
     if hello.restarted:
         state.emit(WriteLog(f"node{node}: ssid was restarted", logging.WARNING))

@@ -15,7 +15,7 @@ from ssi.common import totem
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.hostmessages import Hold, TokenTime
 from ssi.common.mirrordisk import STORAGE_NODES
-from ssi.common.nodes import FEW, fold_nodes
+from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.supervisor.decisions import life
 from ssi.host.cluster.supervisor.decisions.effects import (
     KeepApart,
@@ -48,8 +48,8 @@ def on_start(state: State, start: PendingStart, sites: Mapping[int, Site]) -> No
     """A user starts nodes. The token timeout is raised if the larger ring needs that."""
     state.sites.update(sites)
     size = len({*start.nodes, *state.members, *_find_apart(state)})
-    has_ring = state.members and not state.spec.separate
-    if has_ring and size > FEW and size * totem.TOKEN_EACH_MS > state.token_ms:
+    is_large = state.rules.has_large_ring(size)
+    if state.members and is_large and size * totem.TOKEN_EACH_MS > state.token_ms:
         state.token_ms = size * totem.TOKEN_EACH_MS
         state.emit(WriteLog(f"the token timeout is now {state.token_ms} ms"))
         state.tell_all(TokenTime(state.token_ms))
@@ -62,7 +62,7 @@ def begin(state: State, start: PendingStart, *, beside: int = 0) -> None:
     start.size = len(state.members) + len(nodes)
     start.timeout_s = BOOT_S + BOOT_EACH_S * (start.size + beside)
     founders = 0 if state.members else len(STORAGE_NODES)
-    together = len(nodes) if start.size <= FEW or state.spec.separate else founders
+    together = founders if state.rules.has_large_ring(start.size) else len(nodes)
     start.joiners = nodes[together:]
     for node in nodes[:together]:
         start.members[node] = Member(node, Wanted(state.now_s, start.timeout_s))

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import abc
 import dataclasses
 import enum
 import math
@@ -65,7 +66,7 @@ class PendingStart:
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Reboot:
-    """A reboot in progress: the starts that follow when all nodes have left."""
+    """A reboot in progress: the starts that follow when its nodes have left."""
 
     starts: list[PendingStart]
     rest: Sequence[int]
@@ -94,11 +95,28 @@ class OpenFence:
     """The incarnation that has to die before the answer."""
 
 
+class Rules(abc.ABC):
+    """The decisions that depend on the kind of cluster. The module `rules` implements them."""
+
+    @abc.abstractmethod
+    def has_large_ring(self, size: int) -> bool:
+        """Return whether `size` nodes need a longer token timeout, and must boot in isolation."""
+
+    @abc.abstractmethod
+    def on_death(self, state: State, member: Member) -> None:
+        """A member's death has been announced."""
+
+    @abc.abstractmethod
+    def advance(self, state: State) -> None:
+        """Continue the power-offs and reboots that the nodes have begun."""
+
+
 class State:
     """The state of one cluster. Only `machine.step` and the functions that it calls change it."""
 
-    def __init__(self, spec: ClusterSpec, key: bytes, logs: str) -> None:
+    def __init__(self, spec: ClusterSpec, rules: Rules, key: bytes, logs: str) -> None:
         self.spec = spec
+        self.rules = rules
         self.key = key
         self.logs = logs
         self.token_ms = spec.token_ms
@@ -127,7 +145,7 @@ class State:
         self.apart: frozenset[int] | None = frozenset()
         """The nodes that the switch isolates; None during a change."""
         self.rebooting: set[int] = set()
-        """Nodes that leave for a reboot, and restart when all nodes have left."""
+        """The nodes that leave for a reboot, until they are started again."""
         self.reboot_awaits: set[Member] = set()
         """The members that were voters when a node left for a reboot, and so know of it."""
         self.reboots: list[Reboot] = []

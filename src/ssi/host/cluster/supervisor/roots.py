@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The ways in which a cluster's nodes reach their root file system."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Protocol
+
+from ssi.common.mirrordisk import STORAGE_NODES
+from ssi.common.wire import Value
+from ssi.host.cluster.disks import changes
+from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+
+
+class RootAccess(Value):
+    """What one node's kernel needs for its root file system."""
+
+    disk: Path | None
+    """The file that the node gets as its root disk; None if it has no direct access."""
+    parameters: tuple[str, ...] = ()
+    """The parameters for the kernel's command line."""
+    is_read_only: bool = False
+
+
+class Root(Protocol):
+    """The root file system of one cluster."""
+
+    def find_access(self, node: int, *, is_remote: bool) -> RootAccess:
+        """Return the access of a node, which may run on a remote host."""
+
+
+class _SharedDisk:
+    """All nodes on the main host write to one disk, and serve it to those on remote hosts."""
+
+    def __init__(self, place: ClusterPlace, image: int) -> None:
+        self._local = RootAccess(place.root)
+        if place.changes.exists():
+            self._local = RootAccess(place.changes, (f"{changes.PARAMETER}={image}",))
+
+    def find_access(self, node: int, *, is_remote: bool) -> RootAccess:  # noqa: ARG002
+        return RootAccess(None, ("ssi.root=served",)) if is_remote else self._local
+
+
+class _Mirror:
+    """The storage nodes have a mirror disk each."""
+
+    def __init__(self, place: ClusterPlace) -> None:
+        self._place = place
+
+    def find_access(self, node: int, *, is_remote: bool) -> RootAccess:  # noqa: ARG002
+        if node in STORAGE_NODES:
+            return RootAccess(self._place.half(node), ("ssi.root=mirror", "ssi.half=/dev/ubda"))
+        return RootAccess(None, ("ssi.root=mirror",))
+
+
+class _Overlays:
+    """All nodes read one image, and each keeps its changes on its data disk."""
+
+    def __init__(self, image: int) -> None:
+        # Not by its name, because a build may replace a borrowed image.
+        self._image = Path(f"/proc/self/fd/{image}")
+
+    def find_access(self, node: int, *, is_remote: bool) -> RootAccess:  # noqa: ARG002
+        return RootAccess(self._image, ("ssi.root=separate",), is_read_only=True)
+
+
+def choose_root(spec: ClusterSpec, image: int) -> Root:
+    """Return a cluster's root file system. Each kernel inherits `image`, the open root disk."""
+    place = ClusterPlace(spec.id)
+    if not spec.kind.shares_root:
+        return _Overlays(image)
+    return _Mirror(place) if spec.disks > 1 else _SharedDisk(place, image)
