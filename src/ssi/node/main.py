@@ -16,7 +16,7 @@ from ssi.common.addresses import (
     node_name,
 )
 from ssi.node.base.processes import URGENT, start_process
-from ssi.node.base.settings import IS_SEPARATE, Settings, read_settings
+from ssi.node.base.settings import IS_STANDALONE, Settings, read_settings
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.cluster.corosync import start_corosync
 
@@ -61,7 +61,7 @@ def main() -> int:
     settings = read_settings()
     if not restarted:
         start_network(settings)
-    corosync_fd = -1 if IS_SEPARATE else os.pidfd_open(start_corosync(settings))
+    corosync_fd = -1 if IS_STANDALONE else os.pidfd_open(start_corosync(settings))
     raise_priority()
 
     from ssi.node.base.listening import DIRECTORY, open_listener  # noqa: PLC0415
@@ -76,8 +76,8 @@ def main() -> int:
     from ssi.node.base.loop import Loop  # noqa: PLC0415
     from ssi.node.base.threads import Threads  # noqa: PLC0415
 
-    if IS_SEPARATE:
-        from ssi.node.daemon.separate import run  # noqa: PLC0415
+    if IS_STANDALONE:
+        from ssi.node.daemon.standalone import run  # noqa: PLC0415
     else:
         from ssi.node.daemon.daemon import run  # noqa: PLC0415
 

@@ -17,7 +17,7 @@ BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 MIRROR, SERVED = "mirror", "served"
 CMDLINE = Path("/proc/cmdline")
 """The ramdisk's builder loads this module without /proc."""
-IS_SEPARATE = CMDLINE.exists() and "ssi.root=separate" in CMDLINE.read_text().split()
+IS_STANDALONE = CMDLINE.exists() and "ssi.root=separate" in CMDLINE.read_text().split()
 """Whether this is a standalone node. No other node reads its root file system, so ssid never syncs
 it: a sync would save the writes that a tested program has failed to sync.
 """

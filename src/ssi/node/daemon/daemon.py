@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Assembles ssid as one asyncio TaskGroup, with a task for each service.
 
-`separate` does the same for a standalone node.
+`standalone` does the same for a standalone node.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ from ssi.node.base.processes import (
     read_stat,
     start_of,
 )
-from ssi.node.base.settings import IS_SEPARATE
+from ssi.node.base.settings import IS_STANDALONE
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread, wait_at_most, wait_readable
@@ -289,5 +289,5 @@ class ServiceSupervisor:
 
     async def sync(self) -> None:
         """Write this node's changes to the disk, before another node learns that a job has run."""
-        if not IS_SEPARATE:
+        if not IS_STANDALONE:
             await by_own_thread(_sync_root)

@@ -14,7 +14,7 @@ from ssi.common.textfile import make_printable
 from ssi.node.base.marks import read_mark
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import PAGES, START, list_pids
-from ssi.node.base.settings import IS_SEPARATE
+from ssi.node.base.settings import IS_STANDALONE
 from ssi.node.base.smallfiles import read_record, read_text
 from ssi.node.process.local.rows import parse_row
 from ssi.node.services.eventstream.ports import PortOwners
@@ -69,7 +69,7 @@ def _read_root() -> tuple[int, int, bool]:
     # Ignore any error: the root file system may be unmounted or withdrawn.
     with contextlib.suppress(OSError):
         blocks = [read_record(os.fspath(path)) for path in GFS2.glob("*/lock_module/block")]
-        if blocks or IS_SEPARATE:
+        if blocks or IS_STANDALONE:
             disk = os.statvfs(SYSROOT)
             kib = disk.f_frsize >> 10
             return disk.f_bavail * kib, disk.f_blocks * kib, "1\n" in blocks

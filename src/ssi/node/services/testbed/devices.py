@@ -80,7 +80,7 @@ def _show_root_of_init() -> None:
             syscall(_SYS_MOVE_MOUNT, tree, b"", _AT_FDCWD, covered, _MOVE_MOUNT_F_EMPTY_PATH)
 
 
-async def equip_separate(settings: Settings) -> None:
+async def equip_standalone(settings: Settings) -> None:
     """Set up a standalone node's root file system and user environment, once; raises SsiError."""
     if DONE.exists():
         return

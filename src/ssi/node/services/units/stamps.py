@@ -13,18 +13,18 @@ from typing import TypeVar
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
-from ssi.node.base.settings import IS_SEPARATE
+from ssi.node.base.settings import IS_STANDALONE
 
 R = TypeVar("R", bound=wire.Record)
 
 STAMPS = Path("/var/lib/systemd/timers")
 """As with systemd, a file's time says when its timer elapsed last, or first started."""
-RECORDS = Path("/run/systemd/records" if IS_SEPARATE else "/var/lib/ssi/units")
+RECORDS = Path("/run/systemd/records" if IS_STANDALONE else "/var/lib/ssi/units")
 
 
 def _hand_on(fd: int) -> None:
     """Sync a file, so that it survives the loss of this node."""
-    if not IS_SEPARATE:
+    if not IS_STANDALONE:
         os.fsync(fd)
 
 

@@ -10,7 +10,7 @@ from ssi.common.addresses import node_name
 from ssi.common.tools import OWN_PATH
 from ssi.node.base import cgroups, features
 from ssi.node.base.scripts import read_script
-from ssi.node.base.settings import IS_SEPARATE
+from ssi.node.base.settings import IS_STANDALONE
 from ssi.node.cluster.state.units import Links
 from ssi.node.services.engine.lifecycle import SKIPPED
 from ssi.node.services.engine.runner import DONE, Outcome
@@ -43,7 +43,7 @@ class Workplace(UnitCommands):
 
     async def keep_host_name(self, name: str, first: int) -> int:
         """Return the node whose host name a unit has, or 0; a new unit gets that of `first`."""
-        if IS_SEPARATE or not features.NAMES:
+        if IS_STANDALONE or not features.NAMES:
             return 0
         return await in_userland(lambda: hostnames.keep(name, first))
 

@@ -51,7 +51,7 @@ from ssi.node.services.init.services import InitServices
 from ssi.node.services.init.shutdown import ShutdownDriver
 from ssi.node.services.mounts.words import PLAIN
 from ssi.node.services.sysctl import apply_settings
-from ssi.node.services.testbed.devices import add_swap, equip_separate
+from ssi.node.services.testbed.devices import add_swap, equip_standalone
 from ssi.node.services.testbed.service import TestBed
 from ssi.node.userland import root
 from ssi.node.userland.command import forget_orphans
@@ -89,7 +89,7 @@ async def _boot(
 ) -> None:
     await cluster.join()
     claim_range(settings.node)
-    await equip_separate(settings)
+    await equip_standalone(settings)
     check_program()
     kernellog.quiet_console()
     group.create_task(launcher.run())
