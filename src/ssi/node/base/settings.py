@@ -18,9 +18,7 @@ MIRROR, SERVED = "mirror", "served"
 CMDLINE = Path("/proc/cmdline")
 """The ramdisk's builder loads this module without /proc."""
 IS_STANDALONE = CMDLINE.exists() and "ssi.root=separate" in CMDLINE.read_text().split()
-"""Whether this is a standalone node. No other node reads its root file system, so ssid never syncs
-it: a sync would save the writes that a tested program has failed to sync.
-"""
+"""Whether this is a standalone node. It only chooses the daemon in `main`, and `ROOT_FS`."""
 FENCING_SETTINGS = Path("/run/warden/settings")
 """The devices that a physical node's fencing daemon has found, as kernel parameters."""
 

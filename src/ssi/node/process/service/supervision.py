@@ -22,7 +22,6 @@ from typing import Annotated
 
 from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural, Record
-from ssi.node.base.libc import LIBC
 from ssi.node.base.marks import Mark, make_limits, mark_process
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import (
@@ -36,7 +35,6 @@ from ssi.node.base.processes import (
     read_stat,
     start_of,
 )
-from ssi.node.base.settings import IS_STANDALONE
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.surviving import surviving
 from ssi.node.base.waiting import by_own_thread, wait_at_most, wait_readable
@@ -48,7 +46,7 @@ from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.process.service.processes import Choice, ServiceProcesses
 from ssi.node.process.table.location import Locator
 from ssi.node.userland.launcher import Launcher, Program
-from ssi.node.userland.root import SYSROOT
+from ssi.node.userland.rootfs import ROOT_FS
 
 # PIDFD_GET_INFO, since Linux 6.15 with the exit status of a process that has been reaped.
 _PIDFD_GET_INFO = 0xC040FF0B
@@ -125,11 +123,6 @@ def _read_exit(process: ServiceProcess, pidfd: int) -> int | None:
         )
         return int(status) if known & _PIDFD_INFO_EXIT else None
     return None
-
-
-def _sync_root() -> None:
-    with closing_fd(os.open(SYSROOT, os.O_RDONLY | os.O_CLOEXEC)) as fd:
-        LIBC.syncfs(fd)
 
 
 class ServiceSupervisor:
@@ -289,5 +282,4 @@ class ServiceSupervisor:
 
     async def sync(self) -> None:
         """Write this node's changes to the disk, before another node learns that a job has run."""
-        if not IS_STANDALONE:
-            await by_own_thread(_sync_root)
+        await ROOT_FS.hand_on_all()

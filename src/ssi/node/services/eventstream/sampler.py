@@ -14,12 +14,11 @@ from ssi.common.textfile import make_printable
 from ssi.node.base.marks import read_mark
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import PAGES, START, list_pids
-from ssi.node.base.settings import IS_STANDALONE
 from ssi.node.base.smallfiles import read_record, read_text
 from ssi.node.process.local.rows import parse_row
 from ssi.node.services.eventstream.ports import PortOwners
 from ssi.node.services.leveller.measuring import PAGE_KIB, parse_busy, parse_meminfo
-from ssi.node.userland.root import GFS2, SYSROOT
+from ssi.node.userland.rootfs import ROOT_FS, UNMOUNTED, RootUsage
 
 MAX_COMMAND = 256
 SHORTEST_S, LONGEST_S = 1.0, 20.0
@@ -61,19 +60,11 @@ def count_network(devices: str, interface: str) -> int:
     return sum(int(row[1]) + int(row[9]) for row in rows if row[0] == interface)
 
 
-def _read_root() -> tuple[int, int, bool]:
-    """Return the root file system's free and total KiB, and whether it is in recovery.
-
-    This takes no lock.
-    """
-    # Ignore any error: the root file system may be unmounted or withdrawn.
-    with contextlib.suppress(OSError):
-        blocks = [read_record(os.fspath(path)) for path in GFS2.glob("*/lock_module/block")]
-        if blocks or IS_STANDALONE:
-            disk = os.statvfs(SYSROOT)
-            kib = disk.f_frsize >> 10
-            return disk.f_bavail * kib, disk.f_blocks * kib, "1\n" in blocks
-    return 0, 0, False
+def _read_root() -> RootUsage:
+    try:
+        return ROOT_FS.read_usage()
+    except OSError:  # the root file system may be unmounted or withdrawn
+        return UNMOUNTED
 
 
 class Sampler:

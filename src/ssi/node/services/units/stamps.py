@@ -13,19 +13,13 @@ from typing import TypeVar
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
-from ssi.node.base.settings import IS_STANDALONE
+from ssi.node.userland.rootfs import ROOT_FS
 
 R = TypeVar("R", bound=wire.Record)
 
 STAMPS = Path("/var/lib/systemd/timers")
 """As with systemd, a file's time says when its timer elapsed last, or first started."""
-RECORDS = Path("/run/systemd/records" if IS_STANDALONE else "/var/lib/ssi/units")
-
-
-def _hand_on(fd: int) -> None:
-    """Sync a file, so that it survives the loss of this node."""
-    if not IS_STANDALONE:
-        os.fsync(fd)
+RECORDS = ROOT_FS.unit_records
 
 
 def read_stamp(name: str) -> float:
@@ -39,7 +33,7 @@ def write_stamp(name: str, moment: float) -> None:
     STAMPS.mkdir(parents=True, exist_ok=True)
     with (STAMPS / f"stamp-{name}").open("w") as file:
         os.utime(file.fileno(), (moment, moment))
-        _hand_on(file.fileno())
+        ROOT_FS.hand_on_file(file.fileno())
 
 
 def read_record(name: str, kind: type[R]) -> R:
@@ -55,4 +49,4 @@ def write_record(name: str, record: wire.Record) -> None:
     RECORDS.mkdir(parents=True, exist_ok=True)
     with os.fdopen(os.open(RECORDS / name, os.O_WRONLY | os.O_CREAT, 0o644), "wb", 0) as file:
         file.write(wire.encode(record).rjust(os.fstat(file.fileno()).st_size))
-        _hand_on(file.fileno())
+        ROOT_FS.hand_on_file(file.fileno())

@@ -10,7 +10,6 @@ from ssi.common.addresses import node_name
 from ssi.common.tools import OWN_PATH
 from ssi.node.base import cgroups, features
 from ssi.node.base.scripts import read_script
-from ssi.node.base.settings import IS_STANDALONE
 from ssi.node.cluster.state.units import Links
 from ssi.node.services.engine.lifecycle import SKIPPED
 from ssi.node.services.engine.runner import DONE, Outcome
@@ -32,6 +31,7 @@ from ssi.node.services.units.state import UnitRun
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
+from ssi.node.userland.rootfs import ROOT_FS
 
 
 class Workplace(UnitCommands):
@@ -43,7 +43,7 @@ class Workplace(UnitCommands):
 
     async def keep_host_name(self, name: str, first: int) -> int:
         """Return the node whose host name a unit has, or 0; a new unit gets that of `first`."""
-        if IS_STANDALONE or not features.NAMES:
+        if not ROOT_FS.is_shared or not features.NAMES:
             return 0
         return await in_userland(lambda: hostnames.keep(name, first))
 
