@@ -91,7 +91,6 @@ IO_PROXY = Product("usr/lib/ssi/porter", _list_c("porter/*"), STATIC)
 
 OF_RAMDISK = (
     Product("usr/lib/ssi/joins.so", _list_c("lib/joins lib/timeouts"), SHARED),
-    Product("usr/lib/ssi/controld.so", _list_c("lib/controld lib/pace lib/waiters"), SHARED),
     Product("usr/lib/ssi/notifier", _list_c("bin/notifier"), ("-Wl,-z,relro,-z,now",)),
 )
 """The ramdisk's libraries and programs; the root file system has copies for cluster_mkinitrd."""

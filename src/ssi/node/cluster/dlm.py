@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 from ssi.common.errors import TimedOut
@@ -30,23 +29,21 @@ def render_config() -> str:
         "enable_quorum_lockspace=1\n"
         "post_join_delay=0\n"
         "enable_concurrent_fencing=1\n"
+        # The reader of /dev/log may be waiting for the root file system.
+        "enable_syslog=0\n"
+        # The helper process only runs LVM's commands, and writes to syslog.
+        "enable_helper=0\n"
         "device host /sbin/queue-fence\n" + devices
     )
 
 
-def start_dlm(ring_size: int) -> int:
+def start_dlm() -> int:
     """Start dlm_controld unless it runs; return its PID."""
     pid = find_process("dlm_controld")
     if pid:
         return pid
     CONFIG.write_text(render_config())
-    # dlm_controld's log file has all its messages. See native/lib/controld.c.
-    environment = {
-        **os.environ,
-        "LD_PRELOAD": "/usr/lib/ssi/controld.so",
-        "SSI_RING": str(ring_size),
-    }
-    return start_process(["dlm_controld", "--foreground"], environment)
+    return start_process(["dlm_controld", "--foreground"])
 
 
 async def wait_ready(node: int, *, timeout_s: float) -> None:

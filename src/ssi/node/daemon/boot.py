@@ -124,7 +124,7 @@ class Boot:
             self._block_users()
             # Only the arbiter decides which nodes may mount: see docs/internals/quorum.md.
             await self._admitted.wait()
-            dlm.start_dlm(len(self._members.view.members) if self._members.view else 1)
+            dlm.start_dlm()
             timeout_s = DLM_S + DLM_TOKENS * self._settings.token_ms / 1000
             await dlm.wait_ready(self._settings.node, timeout_s=timeout_s)
             self._report("locks")
