@@ -9,6 +9,7 @@ from pathlib import Path
 from bench import move
 from bench.rows import count_rounds, report
 from bench.setting import install, running
+from ssi.node.process.files.processset import Scope
 from ssi.testing import wait_until
 from support.clusters import Cluster
 
@@ -43,7 +44,7 @@ def main() -> None:
             home.append(time_move(cluster, pid, 1))
             cluster.run(1, "kill", "-9", "--", f"-{pid}")
             pid = start_family(cluster)
-            bare.append(move.measure_bare(cluster, int(pid), is_tree=True))
+            bare.append(move.measure_bare(cluster, int(pid), Scope.TREE))
             cluster.run(1, "kill", "-9", "--", f"-{pid}")
     # The first round has filled the caches.
     for where, took in ("to another node", away), ("back home", home):

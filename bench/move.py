@@ -19,6 +19,7 @@ from pathlib import Path
 from bench.rows import is_for_table, report, say
 from bench.setting import install, running
 from ssi.node.migration.criu import criu
+from ssi.node.process.files.processset import Scope
 from ssi.node.userland.root import USERLAND
 from support.clusters import Cluster
 
@@ -151,10 +152,10 @@ def start(cluster: Cluster, mib: int, name: str) -> tuple[int, str]:
     return int(cluster.python(1, START, PROGRAM, str(mib), told)), told
 
 
-def measure_bare(cluster: Cluster, pid: int, *, is_tree: bool = False) -> float:
+def measure_bare(cluster: Cluster, pid: int, scope: Scope = Scope.PROCESS) -> float:
     """Dump and restore a process on node 1; return how long CRIU took."""
     options = [word for word in criu.COMMON if word not in {"--libdir", criu.DIRECTORY}]
-    environment = criu.environment("", is_tree=is_tree)
+    environment = criu.environment("", scope)
     del environment[criu.VARIABLE]
     words = [pid, os.fspath(USERLAND), criu.PROGRAM, environment, options]
     return float(in_ramdisk(cluster, BARE, words))

@@ -6,9 +6,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import functools
 import os
 import shutil
-from types import SimpleNamespace
 from typing import NamedTuple
 
 from simulation.ghost import GhostProgram
@@ -85,15 +85,15 @@ class Plugin(Program):
 class Dumper(Plugin):
     """`criu dump`."""
 
-    async def run(self, pid, is_tree):
-        if await self.may_continue(Question.BEGIN) and await self._dump(pid, is_tree):
+    async def run(self, pid, scope):
+        if await self.may_continue(Question.BEGIN) and await self._dump(pid, scope):
             await self._await_verdict()
         self.process.end(0)
 
-    async def _dump(self, pid, is_tree):
+    async def _dump(self, pid, scope):
         if not (first := self.node.processes.get(pid)):
             return False
-        found = first.tree if is_tree else [first]
+        found = first.tree if scope.has_descendants else [first]
         living = [one for one in found if not one.is_reapable]
         if not first.runs or any(one.tracer for one in found):
             return False
@@ -219,6 +219,24 @@ class Watched:
             await self.ended.wait()
 
 
+class Processes:
+    """A ProcessSet whose members have no descriptors."""
+
+    def __init__(self, ssid, first, scope):
+        self._ssid, self.first, self.scope, self.opened = ssid, first, scope, {}
+
+    def look_again(self):
+        return Processes(self._ssid, self.first, self.scope)
+
+    def list_descendants(self):
+        return self._ssid.kernel.list_tree(self.first)[1:] if self.scope.has_descendants else ()
+
+    @functools.cached_property
+    def pids(self):
+        known = self._ssid.node.processes
+        return [self.first, *(one for one in self.list_descendants() if known[one].status is None)]
+
+
 class Criu:
     """One ssid's Criu. The images are in `node.images`."""
 
@@ -246,10 +264,8 @@ class Criu:
     def check_right(self, pid, _):
         self.ssid.kernel.read_caller(pid)
 
-    def look_at(self, pid, *, is_tree):
-        below = self.ssid.kernel.list_tree(pid)[1:] if is_tree else []
-        living = [one for one in below if self._node.processes[one].status is None]
-        return SimpleNamespace(first=pid, pids=[pid, *living], opened={})
+    def look_at(self, pid, scope):
+        return Processes(self.ssid, pid, scope)
 
     def find_lost(self, pid):
         self.ssid.kernel.read_status(pid)
@@ -264,10 +280,10 @@ class Criu:
         with self.ssid.effect():
             shutil.rmtree(directory, ignore_errors=True)
 
-    def start_dump(self, move, pid, *_, is_tree):
+    def start_dump(self, move, pid, scope, *_):
         with self.ssid.effect():
             dumper = Dumper(Process(self._node), move)
-            self.ssid.world.spawn(dumper.run(pid, is_tree))
+            self.ssid.world.spawn(dumper.run(pid, scope))
         return self.watch(dumper.process.pid)
 
     def watch(self, pid, start_time=None):
@@ -300,7 +316,7 @@ class UsedFiles:
     """The descriptors, locks, connections, pagers and obstacles of processes that have none."""
 
     sort = returns_later(Sorted())
-    list_left = find = find_among = returns_later(())
+    list_left = find = returns_later(())
     close = check = wait = stay = follow = open_ports = returns_later(None)
     refuse = settle = settle_others = returns_later(None)
     hold = expect = kill = returns(None)
@@ -315,11 +331,12 @@ class UsedFiles:
 
 
 class SharedObjects:
-    """The terminals, FIFOs and servers of families that have none."""
+    """The terminals, FIFOs and servers of process trees that have none."""
 
-    save = returns(Objects())
+    save = returns_later(Objects())
     hold_signals = hold_clients = open_gates = returns(None)
-    has_newcomer = knows = returns(False)
+    has_newcomer = returns_later(False)
+    knows = returns(False)
     release = claim = close = returns_later(None)
 
     def __init__(self, ssid):

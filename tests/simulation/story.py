@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What people and faults do to a family of processes, and what must hold afterwards."""
+"""What people and faults do to a process tree, and what must hold afterwards."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from simulation.ghost import GhostProgram
 from simulation.kernel import HOME, PID, ROOT, SHELL, STOPPED, Process, UserProgram
 from ssi.common.errors import SsiError
 from ssi.node.base.pids import origin_of
+from ssi.node.process.files.processset import Scope
 from ssi.node.process.local.signals import Sending
 from ssi.node.process.table import inquiries
 
@@ -20,7 +21,7 @@ EXITED, NOT_STARTED = 7 << 8, 126 << 8
 
 
 class Story:
-    """Each action takes a process of the family, a node and a number, and uses what it needs."""
+    """Each action takes a process of the tree, a node and a number, and uses what it needs."""
 
     def __init__(self, world):
         self.world, self.home = world, world.nodes[HOME]
@@ -54,12 +55,12 @@ class Story:
 
     # -- people ----------------------------------------------------------------------------------
 
-    def move(self, pid, node, asker=0, *, is_tree=False):
+    def move(self, pid, node, asker=0, scope=Scope.PROCESS):
         """Run `migrate` on node `asker` + 1; the task returns the reason for a refusal."""
 
         async def move(ssid):
             try:
-                await ssid.moves.departures.move(pid, node.number, ROOT, is_tree=is_tree)
+                await ssid.moves.departures.move(pid, node.number, ROOT, scope)
             except SsiError as error:
                 return str(error)
             return ""
@@ -67,7 +68,7 @@ class Story:
         return self._request(self.world.nodes[asker % 3 + 1], move)
 
     def move_tree(self, _, node, asker=0):
-        return self.move(PID, node, asker, is_tree=True)
+        return self.move(PID, node, asker, Scope.TREE)
 
     def fork(self, pid, *_):
         for process in self.world.list_running(pid):

@@ -17,6 +17,7 @@ from ssi.node.daemon.commands.command import (
 )
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.members import SetKind
+from ssi.node.process.files.processset import Scope
 from ssi.node.userland.local import Output
 
 _KINDS = {"group": SetKind.GROUP, "session": SetKind.SESSION}
@@ -63,7 +64,10 @@ def _add_arguments(parser: CommandParser) -> None:
     whom.add_argument(
         "-t",
         "--tree",
-        action="store_true",
+        dest="scope",
+        action="store_const",
+        const=Scope.TREE,
+        default=Scope.PROCESS,
         help="migrate PID together with its descendants; either all of them move or none does",
     )
     parser.add_argument("node", metavar="NODE", help="the number of the target node")
@@ -83,22 +87,18 @@ async def _migrate(call: Invocation) -> int:
     numbers = list(map(parse_pid, words))
     if not numbers:
         raise UsageError("no PID was given", hint="migrate --help")
-    if options.tree and options.instead in {"pin", "unpin"}:
+    if options.scope.has_descendants and options.instead in {"pin", "unpin"}:
         raise UsageError(f"--{options.instead} cannot be used with --tree", hint="migrate --help")
     node = 0 if options.instead else parse_node(options.node)
 
     async def act(pid: int) -> int:
         if options.instead == "check":
-            found = await space.move_checks.ask(
-                pid, caller, is_tree=options.tree, whole=options.whole
-            )
+            found = await space.move_checks.ask(pid, caller, options.scope, whole=options.whole)
             return await write_obstacles(call.output, pid, found, "move")
         if options.instead:
             await space.pinning.change(pid, caller, pinned=options.instead == "pin")
         else:
-            await space.departures.move(
-                pid, node, caller, whole=options.whole, is_tree=options.tree
-            )
+            await space.departures.move(pid, node, caller, options.scope, whole=options.whole)
         return 0
 
     failed = 0

@@ -23,6 +23,7 @@ from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.restarts import check_file
 from ssi.node.migration.checkpoint.saved import SavedProcess, Source
 from ssi.node.migration.checkpoint.saves import ListSaveObstacles, Save, Taken
+from ssi.node.process.files.processset import Scope
 from ssi.node.userland.local import LocalRequest, Output
 
 PIECE = 2**20
@@ -42,7 +43,13 @@ def _add_checkpoint_arguments(parser: CommandParser) -> None:
         "-k", "--kill", action="store_true", help="kill the process after it has been saved"
     )
     parser.add_argument(
-        "-t", "--tree", action="store_true", help="also save the descendants of the process"
+        "-t",
+        "--tree",
+        dest="scope",
+        action="store_const",
+        const=Scope.TREE,
+        default=Scope.PROCESS,
+        help="also save the descendants of the process",
     )
     parser.add_argument(
         "--check",
@@ -79,13 +86,13 @@ async def _checkpoint(call: Invocation) -> int:
     pid, caller = parse_pid(options.pid), request.read_caller()
     if options.check:
         found = await call.space.saves.ask(
-            ListSaveObstacles(pid, caller, options.tree, options.locks)
+            ListSaveObstacles(pid, caller, options.scope, options.locks)
         )
         return await write_obstacles(output, pid, found, "be saved")
     if not options.file:
         raise UsageError("no FILE was given", hint="checkpoint --help")
     await _order(request, output, f"open {options.file}")
-    save = Save(pid, caller, options.kill or options.pause, options.tree, options.locks)
+    save = Save(pid, caller, options.kill or options.pause, options.scope, options.locks)
     async with call.space.saves.take(save) as taken:
         ends_early = options.pause and not options.kill
         if options.pause:

@@ -8,7 +8,7 @@ import os
 import secrets
 import shutil
 import stat
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from pathlib import Path
 
 from ssi.common.errors import ProtocolError
@@ -18,6 +18,7 @@ from ssi.node.base.capabilities import Capability
 from ssi.node.migration.criu.images import edit
 from ssi.node.migration.criu.rewrite import NAME, REGULAR
 from ssi.node.migration.files import unlinked
+from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.userland.root import SYSROOT
 from ssi.node.userland.rootfiles import identify
 
@@ -47,8 +48,10 @@ def _is_nameless(status: os.stat_result) -> bool:
     return is_deleted and status.st_dev == SYSROOT.stat().st_dev
 
 
-def can_save(pid: int, status: os.stat_result) -> bool:
-    """Return whether a deleted file is small enough, and its process's user may read it."""
+def can_save(pid: int, scope: Scope, status: os.stat_result) -> bool:
+    """Return whether a checkpoint can contain a deleted file, and the process may read it."""
+    if not scope.has_deleted_files:
+        return False
     process = read_caller(pid)
     is_own = process.uids[1] == status.st_uid or process.has(Capability.DAC_OVERRIDE)
     return _is_nameless(status) and is_own and status.st_size <= LARGEST
@@ -58,10 +61,12 @@ def _find_handle(link: str) -> str:
     return identify(link).partition(":")[2]
 
 
-def save(pids: Sequence[int], directory: Path) -> list[DeletedFile]:
-    """Copy the deleted files of a frozen process tree to its images; raises OSError."""
+def save(processes: ProcessSet, directory: Path) -> list[DeletedFile]:
+    """Copy the deleted files of frozen processes to their images; raises OSError."""
+    if not processes.scope.has_deleted_files:
+        return []
     found = {}
-    for link in unlinked.list_links(pids, directory).values():
+    for link in unlinked.list_links(processes.pids, directory).values():
         if (
             _is_nameless(status := Path(link).stat())
             and (handle := _find_handle(link)) not in found

@@ -40,7 +40,7 @@ def find_locks(processes: ProcessSet) -> Iterator[str]:
 
 
 def _find_own(pid: int, processes: ProcessSet, fifos: Collection[str]) -> Iterator[str]:
-    for child in () if processes.is_tree else list_children(pid):
+    for child in () if processes.scope.has_descendants else list_children(pid):
         yield (
             f"the process has a child, process {child}, which would not be saved (use `checkpoint "
             "--tree`)"
@@ -66,14 +66,14 @@ def _describe(pid: int, fd: int, target: str, processes: ProcessSet) -> str:
         )
     if stat.S_ISFIFO(status.st_mode) and not target.startswith("/"):
         sharers = processes.find_sharers(pid, [fd])[fd]
-        if sharers and processes.is_tree:
+        if sharers and processes.scope.has_descendants:
             return f"a pipe that process {sharers[0][0]} also has open"
         return (
             "a pipe that another process also has open (try `--tree` on a common ancestor)"
             if sharers
             else ""
         )
-    if processes.is_tree and not status.st_nlink and deletedfiles.can_save(pid, status):
+    if not status.st_nlink and deletedfiles.can_save(pid, processes.scope, status):
         return ""
     return _describe_file(target, status)
 
@@ -97,7 +97,7 @@ def _find_deleted(pid: int, processes: ProcessSet) -> Iterator[str]:
             in_memory = target.startswith(("/memfd:", "/dev/zero", "/SYSV"))
             if in_memory or (status := Path(path).stat()).st_nlink:
                 continue
-            if not (processes.is_tree and deletedfiles.can_save(pid, status)):
+            if not deletedfiles.can_save(pid, processes.scope, status):
                 yield f"the process has mapped a deleted file: {target}"
 
 

@@ -51,6 +51,7 @@ from ssi.node.migration.move.stages import Progress
 from ssi.node.migration.tree.sharedobjects import Copies
 from ssi.node.process.calls.remote import RemoteCalls
 from ssi.node.process.files.device import duplicated
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle import body as life
 from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.messages import HoldGhost
@@ -83,7 +84,7 @@ class _Restart(Progress):
     caller: Caller
     """The `restart` command, which is to be the parent of the process."""
     directory: Path
-    copies: Copies | None = None
+    copies: Copies
     bodies: list[Cell[Body]] = dataclasses.field(default_factory=list)
     """The processes whose PIDs belong to other nodes."""
     tasks: list[Watched] = dataclasses.field(default_factory=list)
@@ -105,7 +106,7 @@ class _Restart(Progress):
         return await self._answer(question, number, asker)
 
     async def _answer(self, question: Question, number: int, asker: int) -> PluginAnswer:
-        if self.copies and self.copies.knows(question, number):
+        if self.copies.knows(question, number):
             return await self.copies.answer(question, number, asker)
         terminals = dict(self.saved.terminals)
         if question == Question.FILE and number in terminals:
@@ -113,7 +114,7 @@ class _Restart(Progress):
                 Verdict.CONTINUE, await asyncio.to_thread(self._open, terminals[number])
             )
         if question == Question.HOME and number == self.pid and parent_of(asker) == self.caller.pid:
-            program = criu.restore(self.directory, self.pid, is_tree=self.saved.is_tree)
+            program = criu.restore(self.directory, self.pid, self.saved.scope)
             return make_criu(program, self.directory)
         if question in {Question.CRIU, Question.FORKED, Question.LOCK}:
             if question == Question.LOCK:
@@ -174,9 +175,8 @@ class Restarts:
         try:
             async with capacity.directory(secrets.token_hex(16)) as directory:
                 saved = await asyncio.to_thread(_accept_copies, saved, restored)
-                restart = _Restart(saved, caller, directory, on_held=on_held)
                 await files.receive_images(source, saved, directory)
-                restart.copies = Copies(directory) if saved.is_tree else None
+                restart = _Restart(saved, caller, directory, Copies(directory), on_held=on_held)
                 opened = contextlib.ExitStack()
                 try:
                     await asyncio.to_thread(_fit, restart, opened)
@@ -276,8 +276,7 @@ class Restarts:
             with any_pid(self._locator.node, rewrite.find_highest(restart.directory)):
                 await self._start(restart, start)
         finally:
-            if restart.copies:
-                await restart.copies.close()
+            await restart.copies.close()
         may_be_realtime = restart.caller.has(Capability.SYS_NICE)
         unsaved.restore(restart.pid, restart.directory, may_be_realtime=may_be_realtime)
         for pid in restart.saved.members:
@@ -288,8 +287,8 @@ class Restarts:
         for one in restart.saved.descendants:
             if one.stops:
                 restore_stops(one.pid, one.stops, is_child_proxy=one.stops.is_stopped)
-        if restart.copies:
-            await self._shared_objects.claim(restart.pid, restart.directory)
+        processes = ProcessSet(restart.pid, restart.saved.scope)
+        await self._shared_objects.claim(processes, restart.directory)
 
     async def _start(self, restart: _Restart, start: Start) -> None:
         """Create and restore the process; raises CannotMove unless it is then ready and frozen."""
@@ -398,7 +397,7 @@ def _fit(restart: _Restart, opened: contextlib.ExitStack) -> None:
             # CRIU accepts only the recorded size, and the file may have grown since.
             if file.has(SIZE) and (size := sizes.get(os.fsdecode(file.text(NAME)))) is not None:
                 file.set(SIZE, size)
-    if not (restart.copies and restart.copies.has_terminal(restart.pid)):
+    if not restart.copies.has_terminal(restart.pid):
         parent = restart.caller.pid
         rewrite.join(restart.directory, os.getpgid(parent), os.getsid(parent))
     rewrite.set_clocks(restart.directory, restart.saved.clocks)

@@ -29,6 +29,7 @@ from ssi.node.base.capabilities import CapabilitySet
 from ssi.node.migration.checkpoint.deletedfiles import DeletedFile
 from ssi.node.migration.criu.clocks import ClockReadings
 from ssi.node.migration.files.usedfiles import UsedFiles
+from ssi.node.process.files.processset import Scope
 from ssi.node.process.table.stops import Stops
 from ssi.node.userland.root import SYSROOT
 
@@ -98,6 +99,10 @@ class SavedProcess(Record):
     """Path and identity of the file of each Unix socket that the processes have bound."""
     capabilities: CapabilitySet = 0
     """The union of the processes' permitted sets."""
+
+    @property
+    def scope(self) -> Scope:
+        return Scope.TREE if self.is_tree else Scope.PROCESS
 
     @property
     def members(self) -> dict[int, UsedFiles]:

@@ -49,7 +49,7 @@ from ssi.node.migration.obstacles.obstacles import (
 from ssi.node.migration.tree.sharedobjects import Objects
 from ssi.node.process.calls.remote import RemoteCalls
 from ssi.node.process.files import positions
-from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.process.table.inquiries import Locate, Reply
 from ssi.node.process.table.location import Locator
 from ssi.node.process.table.stops import read_stops
@@ -76,7 +76,7 @@ class Save(Request[None], kind="save"):
     pid: Pid
     caller: Caller
     hold: bool
-    is_tree: bool = False
+    scope: Scope = Scope.PROCESS
     with_locks: bool = False
 
 
@@ -144,7 +144,7 @@ class Saves:
         return []
 
     async def _answer_obstacles(self, request: ListSaveObstacles) -> Reply:
-        processes = ProcessSet(request.pid, is_tree=request.is_tree)
+        processes = ProcessSet(request.pid, request.scope)
         found = await self._find(processes, request)
         await learn_kernel()
         return Reply(result=await asyncio.to_thread(count_copied, processes.pids), obstacles=found)
@@ -168,7 +168,7 @@ class Saves:
             locks = () if request.with_locks else find_locks(processes)
             return [*find_losses(processes, self._shared_objects.list_fifos(processes)), *locks]
 
-        found = await self._obstacles.find_among(processes, to_leave=False, tracer=tracer)
+        found = await self._obstacles.find(processes, to_leave=False, tracer=tracer)
         return found or await asyncio.to_thread(list_losses)
 
     # -- on the caller's node --------------------------------------------------------------------
@@ -233,21 +233,22 @@ class Saves:
     async def _save(self, request: Save, call: Call) -> None:
         pid, caller = request.pid, request.caller
         await check_readable(pid, caller)
-        processes = ProcessSet(pid, is_tree=request.is_tree)
-        await self._dumps.make_all_ready(processes.pids)
+        processes = ProcessSet(pid, request.scope)
+        await self._dumps.make_ready(processes)
         if found := await self._find(processes.look_again(), request):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
         await call.send(Size(await asyncio.to_thread(count_copied, processes.pids)))
         place = await call.receive(landing.Address)
         if place is None:
             raise ProtocolError("a save without a port for the images")
-        dump = self._dumps.load(pid, is_tree=request.is_tree)
+        dump = self._dumps.load(processes)
         dump.prepare = functools.partial(self._inspect_frozen, dump, request)
         try:
             with await landing.connect(self._locator.node, call.node, place) as connection:
                 dump.begin(connection)
                 await dump.wait_dumped()
-                about = await asyncio.to_thread(self._describe, dump)
+                objects = await self._shared_objects.save(dump.look(), dump.directory)
+                about = await asyncio.to_thread(self._describe, dump, objects)
                 if not request.hold:
                     dump.decide(STAYS)
                 write_bytes(dump.directory / _ABOUT, wire.encode(about))
@@ -264,20 +265,18 @@ class Saves:
 
     async def _inspect_frozen(self, dump: Dump, request: Save) -> None:
         """Repeat the checks, as the process has run since; raises CannotMove."""
-        processes = ProcessSet(dump.pid, is_tree=dump.is_tree)
-        if found := await self._find(processes, request, dump.criu.pid):
+        if found := await self._find(dump.look(), request, dump.criu.pid):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
 
-    def _describe(self, dump: Dump) -> SavedProcess:
+    def _describe(self, dump: Dump, objects: Objects) -> SavedProcess:
         """Return the description of a frozen process, and rewrite its images for a restart."""
         about, directory = read_caller(dump.pid), dump.directory
-        processes = ProcessSet(dump.pid, is_tree=dump.is_tree)
+        processes = dump.look()
         pids = processes.pids
         used_files, *others = map(UsedFiles.read, pids)
-        objects = self._shared_objects.save(processes, directory) if dump.is_tree else Objects()
         own = {end.entry for end in objects.ends}
         led = {pid: _list_terminals(pid, directory, own) for pid in pids}
-        deleted = deletedfiles.save(pids, directory) if dump.is_tree else ()
+        deleted = deletedfiles.save(processes, directory)
         clocks = rewrite.free_processes(pids, directory)
         unlinked.find_names(pids, directory)
         kernelfiles.mark_in_images(pids, directory)
@@ -300,7 +299,7 @@ class Saves:
             clocks,
             entries,
             used_files,
-            is_tree=dump.is_tree,
+            is_tree=dump.scope is Scope.TREE,
             descendants=list(map(SavedDescendant, pids[1:], others, map(read_stops, pids[1:]))),
             nameless=deleted,
             sockets=[(one.path, one.identity) for one in objects.bound],

@@ -21,6 +21,7 @@ from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.ioproxy.program import close_all
 from ssi.node.migration.criu.rewrite import find_port
+from ssi.node.process.files.processset import Scope
 from ssi.node.process.table.inquiries import Refusal
 from ssi.node.userland.launcher import Program
 from ssi.node.userland.root import SYSROOT, script_argv
@@ -109,7 +110,7 @@ class Changed(CannotMove):
     """The process or its surroundings changed during the migration. Another attempt may succeed."""
 
 
-def environment(move: str, *, is_tree: bool = False) -> dict[str, str]:
+def environment(move: str, scope: Scope) -> dict[str, str]:
     # Fault 130 disables hardware breakpoints, which UML lacks.
     return {
         VARIABLE: move,
@@ -117,7 +118,7 @@ def environment(move: str, *, is_tree: bool = False) -> dict[str, str]:
         "CRIU_FAULT": "130",
         "PATH": OWN_PATH,
         "LD_LIBRARY_PATH": WITHOUT,
-        **({TREE: "1"} if is_tree else {}),
+        **({TREE: "1"} if scope.has_descendants else {}),
     }
 
 
@@ -156,7 +157,7 @@ async def learn_kernel() -> None:
     replace_file(KNOWN, known)
 
 
-def dump(move: str, pid: int, directory: Path, mode: TransferMode, *, is_tree: bool) -> int:
+def dump(move: str, pid: int, scope: Scope, directory: Path, mode: TransferMode) -> int:
     """Start a dump of `pid` into `directory`; return CRIU's PID, which is to be reaped.
 
     When CRIU is loaded, the plugin requests the connection for the memory. The plugin also reports
@@ -168,7 +169,7 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode, *, is_tree: b
         os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC),
     ]
     line = str(fds[-1])
-    variables = {**environment(move, is_tree=is_tree), LINE: line}
+    variables = {**environment(move, scope), LINE: line}
     if mode != TransferMode.BY_CRIU:
         fds.append(os.open(directory / FOLLOWING, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
         variables[PAGES] = f"{line},{fds[-1]},{pid},{int(mode == TransferMode.LATER)}"
@@ -207,7 +208,7 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode, *, is_tree: b
     return started
 
 
-def restore(directory: Path, pid: int, *, lazy: bool = False, is_tree: bool = False) -> Program:
+def restore(directory: Path, pid: int, scope: Scope, *, lazy: bool = False) -> Program:
     """Return the program that becomes process `pid`, given the images' directory.
 
     With `lazy` a pager fetches the memory later; otherwise the memory is in the images.
@@ -228,7 +229,7 @@ def restore(directory: Path, pid: int, *, lazy: bool = False, is_tree: bool = Fa
     # CRIU ends by giving each thread the nice value of its image.
     return Program(
         argv,
-        {**environment(directory.name, is_tree=is_tree), PLACE: str(pid)},
+        {**environment(directory.name, scope), PLACE: str(pid)},
         pid=pid,
         nice=URGENT,
     )

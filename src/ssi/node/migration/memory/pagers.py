@@ -26,6 +26,7 @@ from ssi.node.cluster.state.state import State
 from ssi.node.migration.criu.criu import ENTER, FOLLOWING, TransferMode
 from ssi.node.migration.criu.images import CriuImage, Fields
 from ssi.node.migration.criu.watched import Watched, wait_first
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.table.location import Locator
 from ssi.node.userland.root import USERLAND
 
@@ -49,14 +50,16 @@ _MISSES = b"um"
 """The kernel's word in smaps for a mapping of which pages may be missing."""
 
 
-def choose_mode(pid: int, *, whole: bool) -> TransferMode:
-    """Choose how to transfer a process's memory; raises ProcessLookupError.
+def choose_mode(processes: ProcessSet, *, whole: bool) -> TransferMode:
+    """Choose how to transfer the processes' memory; raises ProcessLookupError.
 
     `whole` rules out post-copy.
     """
-    fields = read_status(pid)
+    if not processes.scope.allows_post_copy:
+        return TransferMode.BY_CRIU
+    fields = read_status(processes.first)
     if "RssAnon" not in fields:
-        raise ProcessLookupError(pid)  # the process has just exited
+        raise ProcessLookupError(processes.first)  # the process has just exited
     own, shared, swapped = (
         int(fields[name][0]) * 1024 for name in ("RssAnon", "RssShmem", "VmSwap")
     )

@@ -23,6 +23,7 @@ from ssi.node.migration.move.spec import RemoteFile, Spec
 from ssi.node.migration.move.stages import Progress
 from ssi.node.migration.tree.sharedobjects import Copies
 from ssi.node.objects.relay.saved import pass_descriptors
+from ssi.node.process.files.processset import Scope
 from ssi.node.process.lifecycle.body import Body, BodyPhase
 from ssi.node.process.lifecycle.ghost import Ghost
 from ssi.node.process.lifecycle.parentproxy import ParentProxy
@@ -131,10 +132,10 @@ class Arrival(Progress):
     """The node that the process leaves."""
     members: Sequence[Newcomer]
     """The processes, with parents before their children."""
+    scope: Scope
     stage: enum.IntEnum = dataclasses.field(default=ArrivalStage.COMES, kw_only=True)
     lazy: bool = False
     """Whether a pager fetches the memory of the process."""
-    is_tree: bool = False
     copies: Copies | None = None
     predecessor: Predecessor | None = None
     ended: list[tuple[Predecessor, int]] = dataclasses.field(default_factory=list)
@@ -225,7 +226,7 @@ class Arrival(Progress):
 
     @property
     def program(self) -> Program:
-        return criu.restore(self.directory, self.pid, lazy=self.lazy, is_tree=self.is_tree)
+        return criu.restore(self.directory, self.pid, self.scope, lazy=self.lazy)
 
     @property
     def criu_pid(self) -> int:
@@ -269,7 +270,7 @@ class Arrival(Progress):
         except (OSError, ValueError):
             return None
         members = [Newcomer(wire.load(Spec, one)) for one in saved["specs"]]
-        arrival = cls(calls, directory, saved["source"], members, is_tree=saved["is_tree"])
+        arrival = cls(calls, directory, saved["source"], members, Scope(saved["scope"]))
         arrival.step = TargetStep.AWAIT_AGAIN
         arrival.given_up = (directory / GIVEN_UP).exists()
         if saved["criu"]:
@@ -288,7 +289,7 @@ class Arrival(Progress):
             "source": self.source,
             "specs": specs,
             "criu": self.restorer,
-            "is_tree": self.is_tree,
+            "scope": self.scope,
         }
         kernel.write_line(self.directory / RECORD, wire.encode(saved))
 

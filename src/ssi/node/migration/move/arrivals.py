@@ -162,9 +162,7 @@ class Arrivals:
             self._shared_objects.hold_signals(move, request.descendants)
             members = await self._receive(request, call, directory)
             self._rpc.check_stays()
-        arrival = Arrival(
-            self._criu, directory, call.node, members, lazy=lazy, is_tree=request.is_tree
-        )
+        arrival = Arrival(self._criu, directory, call.node, members, request.scope, lazy=lazy)
         self._add(arrival)
         await arrival.wait_settled()
         if arrival.failure:
@@ -187,12 +185,12 @@ class Arrivals:
         for member in arrival.pids:
             await self._locator.notify_move(member)
         async with contextlib.AsyncExitStack() as stack:
-            if arrival.is_tree:
+            self._shared_objects.hold_clients(arrival.move, arrival.directory, is_source=False)
+            if arrival.scope.has_descendants:
                 self._shared_objects.hold_signals(arrival.move, arrival.pids)
-                self._shared_objects.hold_clients(arrival.move, arrival.directory, is_source=False)
                 await self._descendants.make_room(arrival)
-                arrival.copies = self._shared_objects.make_copies(arrival.directory)
-                stack.push_async_callback(arrival.copies.close)
+            arrival.copies = self._shared_objects.make_copies(arrival.directory)
+            stack.push_async_callback(arrival.copies.close)
             # A parent proxy would reap a child that exits after the child proxies are chosen.
             await stack.enter_async_context(self._in_place.holding_children(arrival))
             for member in arrival.pids:
@@ -329,9 +327,9 @@ class Arrivals:
     async def _end(self, arrival: Arrival) -> None:
         """Let the process run, or kill the process."""
         continues = arrival.continues
-        if continues and arrival.is_tree:
-            await self._shared_objects.claim(arrival.pid, arrival.directory)
         if continues:
+            processes = self._criu.look_at(arrival.pid, arrival.scope)
+            await self._shared_objects.claim(processes, arrival.directory)
             await self._relatives.await_zombies(arrival.pid, arrival.spec.children)
             # The caller of `migrate` need not wait for the rest, and CRIU occupies the CPU as soon
             # as it has the decision.
@@ -458,7 +456,7 @@ class Arrivals:
 
     def _watch_restorer(self, arrival: Arrival, pid: int) -> None:
         arrival.restorer = restorer = self._criu.watch(pid)
-        if arrival.is_tree:  # so CRIU's own signals pass
+        if arrival.scope.has_descendants:  # so CRIU's own signals pass
             self._shared_objects.hold_signals(arrival.move, [pid])
 
         async def watch() -> None:

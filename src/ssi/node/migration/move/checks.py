@@ -15,14 +15,14 @@ from ssi.common.errors import SsiError
 from ssi.node.base.caller import Caller
 from ssi.node.base.waiting import by_own_thread, wait_at_most
 from ssi.node.cluster.ics.ics import Ics
-from ssi.node.migration.criu.criu import CannotMove, TransferMode
+from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move import descriptors, messages
 from ssi.node.migration.move.departure import Leaver
 from ssi.node.migration.move.dependencies import Dependencies
 from ssi.node.migration.move.inspection import Inspection, check_accepted
 from ssi.node.migration.obstacles.obstacles import ListObstacles, ask_about
 from ssi.node.migration.obstacles.remedies import add_remedy
-from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.process.table.inquiries import Reply
 from ssi.node.process.wiring import ProcessTable
 
@@ -48,13 +48,13 @@ class MoveChecks:
         self._inspection = Inspection(table.relatives, dependencies)
         ics.serve(CheckMove.answered_by(table.remote_calls.pass_on(self._answer)))
 
-    async def ask(self, pid: int, caller: Caller, *, is_tree: bool, whole: bool) -> Sequence[str]:
+    async def ask(self, pid: int, caller: Caller, scope: Scope, *, whole: bool) -> Sequence[str]:
         """Return why a process on any node cannot migrate; raises CannotMove on an error."""
-        request = CheckMove(pid, caller, is_tree, whole)
+        request = CheckMove(pid, caller, scope, whole)
         return (await ask_about(self._table.remote_calls, request)).obstacles
 
     async def _answer(self, request: CheckMove) -> Reply:
-        processes = ProcessSet(request.pid, is_tree=request.is_tree)
+        processes = ProcessSet(request.pid, request.scope)
         self._criu.check_right(request.pid, request.caller)
         for pid in processes.pids[1:]:
             try:
@@ -75,9 +75,7 @@ class MoveChecks:
         """
         try:
             await self._criu.learn_kernel()
-            if found := await self._inspection.list_lasting(
-                processes.first, is_tree=processes.is_tree
-            ):
+            if found := await self._inspection.list_lasting(processes):
                 return found
             processes = processes.look_again()
             await self._check_objects(processes)
@@ -106,9 +104,7 @@ class MoveChecks:
         rpc, bodies = self._rpc, self._table.bodies
         members = [Leaver(pid, 0, bodies.find(pid), "") for pid in processes.pids]
         demand = await self._criu.measure(processes.pids)
-        mode = TransferMode.BY_CRIU
-        if not processes.is_tree:
-            mode = self._criu.choose_mode(processes.first, whole=whole)
+        mode = self._criu.choose_mode(processes, whole=whole)
         instructions, found = tuple(self._criu.list_instructions()), []
         for node in sorted(set(rpc.state.view.workers) - {rpc.node}, key=planned.__getitem__):
             request = messages.CheckArrival(mode, demand, instructions, len(members), planned[node])

@@ -15,7 +15,7 @@ from ssi.node.base.smallfiles import read_line
 from ssi.node.migration.move.dumps import Dump, Dumps
 from ssi.node.migration.move.protocol import Course
 from ssi.node.migration.move.stages import Progress
-from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.ghost import GhostKind
 from ssi.node.process.lifecycle.table import Cell
@@ -106,12 +106,15 @@ class Departure(Progress):
     """Whether an earlier ssid began this departure."""
     takes_place: bool = False
     """Whether the target gives up a child proxy, so that the parent sees a failure as an exit."""
-    is_tree: bool = False
     processes: ProcessSet | None = None
     """The inspection of the frozen members."""
     opened: Mapping[int, Collection[tuple[int, str]]] = dataclasses.field(default_factory=dict)
     """The members' descriptors before the freeze."""
     course: Course = dataclasses.field(default_factory=Course)
+
+    @property
+    def scope(self) -> Scope:
+        return self.dump.scope
 
     @property
     def first(self) -> Leaver:
@@ -152,7 +155,7 @@ class Departure(Progress):
     @property
     def is_reversible(self) -> bool:
         """Whether the migration can still be undone if CRIU fails to release the processes."""
-        return not self.bodies and not self.is_tree
+        return not self.bodies and not self.scope.has_descendants
 
     @property
     def continues(self) -> bool:
@@ -166,7 +169,7 @@ class Departure(Progress):
             "target": self.target,
             "criu": self.dump.criu,
             "takes_place": self.takes_place,
-            "is_tree": self.is_tree,
+            "scope": self.scope,
             "course": self.course.resumed,
         }
         kernel.write_line(self.directory / RECORD, wire.encode(saved))
@@ -179,12 +182,12 @@ class Departure(Progress):
         except (OSError, ValueError):
             return None
         members = [Leaver.load(one, bodies) for one in saved["members"]]
+        first, scope = members[0], Scope(saved["scope"])
         return cls(
-            dumps.resume(members[0].pid, members[0].start_time, directory, saved["criu"]),
+            dumps.resume(first.pid, scope, first.start_time, directory, saved["criu"]),
             saved["target"],
             members,
             resumed=True,
             takes_place=saved["takes_place"],
-            is_tree=saved["is_tree"],
             course=wire.load(Course, saved["course"]),
         )

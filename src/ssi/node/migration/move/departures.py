@@ -13,7 +13,7 @@ import errno
 import functools
 import logging
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 from ssi.common.errors import NodeLost, SsiError
@@ -37,6 +37,7 @@ from ssi.node.migration.obstacles.obstacles import (
     raise_refusal,
 )
 from ssi.node.migration.obstacles.remedies import add_remedy
+from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.process.lifecycle.body import on_move_end
 from ssi.node.process.lifecycle.messages import ChildLeft
 from ssi.node.process.lifecycle.transit import Transit
@@ -110,16 +111,16 @@ class Departures:
         pid: int,
         target: int,
         caller: Caller,
+        scope: Scope = Scope.PROCESS,
         *,
         whole: bool = False,
-        is_tree: bool = False,
     ) -> None:
         """Move a process of any node to `target`; raises SsiError with the reason for a failure.
 
-        With `whole` the process waits on the target for all its memory, however large. With
-        `is_tree` it migrates with all its descendants, or not at all.
+        With `whole` the process waits on the target for all its memory, however large. The
+        processes of `scope` migrate together, or not at all.
         """
-        request = messages.Move(pid, target, caller, self._kernel.make_id(), whole, is_tree)
+        request = messages.Move(pid, target, caller, self._kernel.make_id(), whole, scope)
         reply = NOBODY
         for _ in range(TRIES):
             reply = await self._remote_calls.ask_where(request)
@@ -170,7 +171,7 @@ class Departures:
 
     async def _move_alone(self, request: messages.Move) -> None:
         """Move a process unless the process is moving already."""
-        pids, target = set(self._list_members(request)), request.target
+        pids, target = set(self._look_at(request).pids), request.target
         if any(Transit.LEAVING in self._locator.transit_of(pid) for pid in pids):
             raise CannotMove(MOVING, number=errno.EALREADY)
         self._locator.begin_departure(request.once, pids)
@@ -186,8 +187,8 @@ class Departures:
         finally:
             self._locator.end_transit(request.once)
 
-    def _list_members(self, request: messages.Move) -> Sequence[int]:
-        return self._criu.look_at(request.pid, is_tree=request.is_tree).pids
+    def _look_at(self, request: messages.Move) -> ProcessSet:
+        return self._criu.look_at(request.pid, request.scope)
 
     async def _move_patiently(self, request: messages.Move) -> None:
         """Move a process, and begin again if the process has changed meanwhile."""
@@ -208,16 +209,13 @@ class Departures:
         if self._criu.has_lost_first(pid):
             # The later steps would treat such a process as exited.
             raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
-        await self._dumps.make_all_ready(self._list_members(request))
+        await self._dumps.make_ready(self._look_at(request))
         while relative := self._find_leaving_relative(pid):
             await relative.wait(DepartureStage.CONTINUES)
-        members = [self._make_member(one) for one in self._list_members(request)]
-        # Post-copy would need a pager for each process, and would keep depending on the source.
-        mode = TransferMode.BY_CRIU
-        if not request.is_tree:
-            mode = self._criu.choose_mode(pid, whole=request.whole)
-        dump = self._dumps.load(pid, mode, is_tree=request.is_tree)
-        departure = Departure(dump, target, members, is_tree=request.is_tree)
+        processes = self._look_at(request)
+        members = [self._make_member(one) for one in processes.pids]
+        dump = self._dumps.load(processes, self._criu.choose_mode(processes, whole=request.whole))
+        departure = Departure(dump, target, members)
         dump.prepare = functools.partial(self._on_frozen, departure, request)
         self._all[departure.move] = departure
         moving = self._tasks.spawn(self._carry(departure))
@@ -235,8 +233,8 @@ class Departures:
 
     async def _on_frozen(self, departure: Departure, request: messages.Move) -> None:
         """Settle the members, as a process tree may have grown or shrunk, and inspect them."""
-        departure.processes = processes = self._criu.look_at(request.pid, is_tree=request.is_tree)
-        if request.is_tree and not departure.dump.is_decided:
+        departure.processes = processes = departure.dump.look()
+        if (processes.pids[1:] or departure.descendants) and not departure.dump.is_decided:
             for pid in processes.pids[1:]:
                 phases = self._locator.transit_of(pid)
                 if phases & ~Transit.LEAVING or (phases and pid not in departure.pids):
@@ -318,9 +316,9 @@ class Departures:
             pid,
             departure.dump.mode,
             await self._criu.measure(pids),
-            0 if departure.is_tree else self._criu.count_own(pid),
+            0 if departure.scope.has_descendants else self._criu.count_own(pid),
             tuple(self._criu.list_instructions()),
-            departure.is_tree,
+            departure.scope,
             descendants,
             [(body.pid, body.known_as) for body in bodies if body.pid != body.known_as],
         )

@@ -38,11 +38,8 @@ class Describer:
         """Plan the ghosts that stay here, and rewrite the images for the target."""
         processes, directory, members = departure.processes, departure.directory, departure.members
         assert processes
-        move, sessions = Sorting(processes, directory, departure.bodies), set()
-        if departure.is_tree:
-            objects = await asyncio.to_thread(self._shared_objects.save, processes, directory)
-            move.entries.update(end.entry for end in objects.ends)
-            sessions = {terminal.session for terminal in objects.ptys}
+        objects = await self._shared_objects.save(processes, directory)
+        move = Sorting(processes, directory, departure.bodies, {end.entry for end in objects.ends})
         found = [
             await self._files.sort(one.pid, move, one.local_ghost, one.shared) for one in members
         ]
@@ -52,6 +49,7 @@ class Describer:
         pairs = zip(members, found, strict=True)
         specs = [await self._describe(departure, member, its, clocks) for member, its in pairs]
         # The loss of the home node must not hang up a terminal that has migrated with the tree.
+        sessions = {terminal.session for terminal in objects.ptys}
         return [
             dataclasses.replace(one, tty=0) if one.session in sessions else one for one in specs
         ]
@@ -81,7 +79,7 @@ class Describer:
             self._locator.parent_proxies.devices_of(pid),
             bool(body and body.now.pinned),
             found.files,
-            [] if departure.is_tree else member.children,
+            [] if departure.scope.has_descendants else member.children,
             self._criu.list_locks(pid),
             left,
             clocks,

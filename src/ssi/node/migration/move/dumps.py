@@ -9,7 +9,7 @@ import dataclasses
 import enum
 import os
 import socket
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +22,7 @@ from ssi.node.migration.criu.watched import CriuKilled, Fate, Watched, wait_firs
 from ssi.node.migration.move.dependencies import Dependencies
 from ssi.node.migration.move.imaging import Criu
 from ssi.node.migration.move.stages import Progress
+from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.process.table.kernel import LocalKernel
 
 DONE = "done"
@@ -59,6 +60,7 @@ class Dump(Progress):
     _kernel: LocalKernel
     _criu: Criu
     pid: int
+    scope: Scope
     start_time: int
     """The process's start time."""
     directory: Path
@@ -67,7 +69,6 @@ class Dump(Progress):
     """CRIU, from its start."""
     mode: TransferMode = TransferMode.BY_CRIU
     """How the memory of the process is transferred."""
-    is_tree: bool = False
     stage: enum.IntEnum = dataclasses.field(default=DumpStage.RUNS, kw_only=True)
     line: socket.socket | None = None
     """The connection for the images."""
@@ -91,6 +92,10 @@ class Dump(Progress):
     @property
     def is_decided(self) -> bool:
         return self.stage >= DumpStage.DECIDED
+
+    def look(self) -> ProcessSet:
+        """Return a new inspection of the dumped processes."""
+        return self._criu.look_at(self.pid, self.scope)
 
     def begin(self, connection: socket.socket) -> None:
         """Let CRIU begin the dump and send the memory through `connection`."""
@@ -158,7 +163,7 @@ class Dump(Progress):
 
     async def _prepare(self) -> PluginAnswer:
         try:
-            for pid in self._criu.look_at(self.pid, is_tree=self.is_tree).pids:
+            for pid in self.look().pids:
                 self.nices |= self._criu.read_nices(pid)
             if self.prepare:
                 await self.prepare()
@@ -178,26 +183,22 @@ class Dumps:
         self._barrier = dependencies.barrier
         self._pagers = dependencies.pagers
 
-    async def make_ready(self, pid: int) -> None:
-        """Wait until a process has all its memory and no tracer; raises CannotMove."""
+    async def make_ready(self, processes: ProcessSet) -> None:
+        """Wait for the processes' missing pages and for an earlier CRIU; raises CannotMove."""
+        pid, *descendants = processes.pids
         await self._pagers.wait(pid)
         # The CRIU of an earlier ssid may just be giving up its dump.
         await wait_until(
             lambda: self._kernel.read_status(pid)["TracerPid"] == ["0"], timeout_s=TRACED_S
         )
         await self._criu.learn_kernel()
+        for descendant in descendants:
+            with contextlib.suppress(ProcessLookupError):  # it has exited meanwhile
+                await self._pagers.wait(descendant)
 
-    async def make_all_ready(self, pids: Sequence[int]) -> None:
-        """Like `make_ready`, for a process tree whose descendants may exit meanwhile."""
-        await self.make_ready(pids[0])
-        for pid in pids[1:]:
-            with contextlib.suppress(ProcessLookupError):
-                await self._pagers.wait(pid)
-
-    def load(
-        self, pid: int, mode: TransferMode = TransferMode.BY_CRIU, *, is_tree: bool = False
-    ) -> Dump:
+    def load(self, processes: ProcessSet, mode: TransferMode = TransferMode.BY_CRIU) -> Dump:
         """Start CRIU, which waits before it touches the process; raises ProcessLookupError."""
+        pid, scope = processes.first, processes.scope
         start_time = self._kernel.find_start(pid)
         if not start_time and self._kernel.is_ending(pid):  # PID 1 may begin in the first tick
             raise ProcessLookupError(pid)
@@ -205,16 +206,17 @@ class Dumps:
         directory = self._criu.departures / move
         directory.mkdir(mode=0o700, parents=True)
         with on_failure(lambda: self._criu.remove_directory(directory)):
-            dumper = self._criu.start_dump(move, pid, directory, mode, is_tree=is_tree)
-        dump = Dump(self._kernel, self._criu, pid, start_time, directory, dumper, mode, is_tree)
+            dumper = self._criu.start_dump(move, pid, scope, directory, mode)
+        dump = Dump(self._kernel, self._criu, pid, scope, start_time, directory, dumper, mode)
         self._add(dump)
         return dump
 
-    def resume(self, pid: int, start_time: int, directory: Path, dumper: tuple[int, int]) -> Dump:
+    def resume(
+        self, pid: int, scope: Scope, start_time: int, directory: Path, dumper: tuple[int, int]
+    ) -> Dump:
         """Return a dump that an earlier ssid has begun; `dumper` is CRIU's PID and start time."""
-        dump = Dump(
-            self._kernel, self._criu, pid, start_time, directory, self._criu.watch_again(*dumper)
-        )
+        watched = self._criu.watch_again(*dumper)
+        dump = Dump(self._kernel, self._criu, pid, scope, start_time, directory, watched)
         if (directory / DONE).exists():
             dump.reach(DumpStage.DONE)
         self._add(dump)

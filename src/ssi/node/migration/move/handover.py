@@ -116,8 +116,7 @@ class Handover:
                 "a file that the process watches with inotify changed during the migration",
                 number=errno.EAGAIN,
             )
-        if departure.is_tree:
-            self._shared_objects.hold_clients(departure.move, departure.directory, is_source=True)
+        self._shared_objects.hold_clients(departure.move, departure.directory, is_source=True)
         await self._check_newcomers(departure)
         self._kernel.hit("departure-sent", departure.dump.criu.pid)
         if departure.goes_home or departure.takes_place:
@@ -137,11 +136,8 @@ class Handover:
 
     async def _check_newcomers(self, departure: Departure) -> None:
         """Raise Changed if an outsider has reached an object that migrates with the tree."""
-        look = self._shared_objects.has_newcomer
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a member is killed
-            if departure.is_tree and await asyncio.to_thread(
-                look, departure.first.pid, departure.directory
-            ):
+            if await self._shared_objects.has_newcomer(departure.dump.look(), departure.directory):
                 reason = "another process has just connected to its Unix socket or opened its FIFO"
                 raise Changed(reason, number=errno.EAGAIN)
 
@@ -283,10 +279,9 @@ class Handover:
         self._kernel.hit("departure-committed", departure.dump.criu.pid)
         for body in departure.bodies:
             self._bodies.apply(body, on_leave)
-        if departure.is_tree:
-            await self._shared_objects.release(
-                departure.first.pid, departure.directory, departure.target
-            )
+        await self._shared_objects.release(
+            departure.dump.look(), departure.directory, departure.target
+        )
         others = {one.pid: self._make_verdict(departure, one) for one in departure.descendants}
         departure.dump.decide(self._make_verdict(departure, departure.first), others)
         if failure := await self._await_done(departure):

@@ -26,7 +26,7 @@ from ssi.node.migration.memory import capacity, demand, pagers, transfer
 from ssi.node.migration.move import descriptors, limits
 from ssi.node.migration.move.messages import Arrive
 from ssi.node.migration.obstacles import obstacles, threads, unsupported
-from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.files.processset import ProcessSet, Scope
 
 logger = logging.getLogger(__name__)
 
@@ -88,10 +88,10 @@ class Criu:
     end_takers = staticmethod(locks.end_takers)
 
     def start_dump(
-        self, move: str, pid: int, directory: Path, mode: TransferMode, *, is_tree: bool
+        self, move: str, pid: int, scope: Scope, directory: Path, mode: TransferMode
     ) -> Watched:
         """Start `criu dump`, which is to be reaped."""
-        return Watched(criu.dump(move, pid, directory, mode, is_tree=is_tree))
+        return Watched(criu.dump(move, pid, scope, directory, mode))
 
     # -- the images --------------------------------------------------------------------------------
 

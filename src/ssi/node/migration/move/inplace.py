@@ -65,7 +65,7 @@ class InPlaceRestores:
         children = [
             pid for pid in self._kernel.list_children(arrival.pid) if pid not in parent_proxies
         ]
-        if children and arrival.is_tree:
+        if children and arrival.scope.has_descendants:
             reason = f"process {children[0]} on node{self._locator.node} would become its child"
             raise criu.CannotMove(reason, number=errno.EAGAIN)
         async with contextlib.AsyncExitStack() as stack:

@@ -68,10 +68,9 @@ class Inspection:
 
     async def check_running(self, departure: Departure) -> None:
         """Check the processes while they still run; raises CannotMove, ProcessLookupError."""
-        pid = departure.first.pid
-        if found := await self.list_lasting(pid, is_tree=departure.is_tree):
+        if found := await self.list_lasting(departure.dump.look()):
             raise CannotMove("; ".join(found), number=errno.EBUSY)
-        departure.opened = self._criu.look_at(pid, is_tree=departure.is_tree).opened
+        departure.opened = departure.dump.look().opened
         self.check_target(departure.members, departure.target)
 
     def check_target(self, members: Sequence[Leaver], target: int) -> None:
@@ -88,16 +87,16 @@ class Inspection:
                 "its home node"
             )
 
-    async def list_lasting(self, pid: int, *, is_tree: bool) -> list[str]:
-        """Return why a running process cannot migrate, ignoring reasons that pass quickly."""
-        found = await self._obstacles.find(pid, is_tree=is_tree)
+    async def list_lasting(self, processes: ProcessSet) -> list[str]:
+        """Return why running processes cannot migrate, ignoring reasons that pass quickly."""
+        found = await self._obstacles.find(processes.look_again())
         lasting = set(found)
         if found:
-            await self._wait_executed(pid)
+            await self._wait_executed(processes.first)
         for _ in range(LOOKS - 1):
             if lasting:
                 await asyncio.sleep(LOOK_AGAIN_S)
-                found = await self._obstacles.find(pid, is_tree=is_tree)
+                found = await self._obstacles.find(processes.look_again())
                 # A running process may have a new child at each check. The frozen check decides.
                 lasting &= set(found)
         return found if lasting else []
@@ -112,16 +111,16 @@ class Inspection:
         if not departure.dump.is_decided:
             for body in departure.bodies:
                 self._locator.bodies.apply(body, on_freeze)
-            self._check_relatives(departure)
+            self._check_relatives(departure, processes)
         await self._check_members(departure, processes)
 
-    def _check_relatives(self, departure: Departure) -> None:
+    def _check_relatives(self, departure: Departure, processes: ProcessSet) -> None:
         """Raise CannotMove if the parent is arriving, or a descendant cannot migrate."""
         first, kernel = departure.first, self._kernel
         # From now on the parent's arrival waits for this migration (Arrivals._wait_children).
         if first.body and self._locator.transit_of(kernel.parent_of(first.pid)) & Transit.RESTORING:
             raise Changed("its parent is already being migrated", number=errno.EALREADY)
-        for reason in shape.find_absent(first.pid, self._locator) if departure.is_tree else ():
+        for reason in shape.find_absent(processes, self._locator):
             raise Changed(reason, number=errno.EBUSY)
         for body in departure.returning:
             if body.now.known_as != body.now.pid:
@@ -132,9 +131,9 @@ class Inspection:
                 raise CannotMove(f"its descendant {body.now.pid} {reason}")
 
     async def _check_members(self, departure: Departure, processes: ProcessSet) -> None:
-        inspect = functools.partial(self._obstacles.find_among, tracer=departure.dump.criu.pid)
+        inspect = functools.partial(self._obstacles.find, tracer=departure.dump.criu.pid)
         found = await inspect(processes)
-        if found and not departure.is_tree:
+        if found and not processes.scope.has_descendants:  # so the children are not frozen
             await self._wait_executed(processes.first)
             departure.processes = processes = processes.look_again()
             found = await inspect(processes)

@@ -13,6 +13,7 @@ from ssi.node.cluster.ics.ics import Request
 from ssi.node.cluster.ics.landing import Address
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.memory.demand import Demand
+from ssi.node.process.files.processset import Scope
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.table.inquiries import Inquiry
 
@@ -27,8 +28,7 @@ class Move(Inquiry, kind="move"):
     once: str
     whole: bool
     """Whether the process waits on the target for all its memory, however large."""
-    is_tree: bool = False
-    """Whether the process migrates with all its descendants, or not at all."""
+    scope: Scope = Scope.PROCESS
     hops: Natural = 0
     """How often the request has been passed on. It may come back to a node that waits for it."""
 
@@ -47,7 +47,7 @@ class Arrive(Request[None], kind="arrive"):
     """The number of anonymous pages."""
     instructions: tuple[str, ...] = ()
     """Flags of the source's CPU."""
-    is_tree: bool = False
+    scope: Scope = Scope.PROCESS
     descendants: Sequence[Pid] = ()
     """The descendants as they were before the freeze."""
     ghost_pids: Sequence[tuple[Pid, Pid]] = ()

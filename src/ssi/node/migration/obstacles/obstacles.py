@@ -54,7 +54,7 @@ from ssi.node.process.calls.pidfds import find_watchers
 from ssi.node.process.calls.remote import RemoteCalls
 from ssi.node.process.files.descriptors import SHARED_MEMORY, is_on_root, list_open
 from ssi.node.process.files.device import duplicated_socket
-from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.local.confinement import Usual, find_confinements, find_usual
 from ssi.node.process.local.jobcontrol import parent_of
@@ -97,7 +97,7 @@ class ListObstacles(Inquiry, kind="obstacles"):
     WAITS_OUT = Transit.NEW
 
     caller: Caller
-    is_tree: bool = False
+    scope: Scope = Scope.PROCESS
 
 
 class Obstacles:
@@ -111,19 +111,15 @@ class Obstacles:
         self._connections = connections
         ics.serve(ListObstacles.answered_by(remote_calls.pass_on(self._answer)))
 
-    async def ask(self, pid: int, caller: Caller, *, is_tree: bool = False) -> Sequence[str]:
+    async def ask(self, pid: int, caller: Caller) -> Sequence[str]:
         """Return why a process on any node cannot migrate; raises CannotMove on an error."""
-        return (await ask_about(self._remote_calls, ListObstacles(pid, caller, is_tree))).obstacles
+        return (await ask_about(self._remote_calls, ListObstacles(pid, caller))).obstacles
 
     async def _answer(self, request: ListObstacles) -> Reply:
         check_right(request.pid, request.caller)
-        return Reply(obstacles=await self.find(request.pid, is_tree=request.is_tree))
+        return Reply(obstacles=await self.find(ProcessSet(request.pid, request.scope)))
 
-    async def find(self, pid: int, *, is_tree: bool = False) -> list[str]:
-        """Return why a local process or its process tree cannot migrate."""
-        return await self.find_among(ProcessSet(pid, is_tree=is_tree))
-
-    async def find_among(
+    async def find(
         self, processes: ProcessSet, *, to_leave: bool = True, tracer: int = 0
     ) -> list[str]:
         """Return why local processes cannot migrate; raises ProcessLookupError, or CannotMove.
@@ -132,7 +128,7 @@ class Obstacles:
         frozen them.
         """
         pid = processes.first
-        if processes.is_tree and (absent := list(shape.find_absent(pid, self._locator))):
+        if absent := list(shape.find_absent(processes, self._locator)):
             return [self._complete(one, to_leave=to_leave) for one in absent[:MOST]]
         reasons: dict[int, list[str]] = {}
         to_inspect = []
@@ -317,9 +313,11 @@ def _list_finders(
     yield partial(unsupported.find_obstacles, pid, processes)
     yield partial(sharing.find_obstacles, pid, processes)
     yield partial(datagrams.find_obstacles, pid, processes, is_frozen=bool(usual.tracer))
-    if processes.is_tree:
-        for module in shape, terminals, servers:
-            yield partial(module.find_obstacles, pid, processes)
+    if pid != processes.first:
+        yield partial(shape.find_obstacles, pid, processes)
+    if processes.scope.has_shared_objects:
+        yield partial(terminals.find_obstacles, pid, processes)
+        yield partial(servers.find_obstacles, pid, processes)
     yield partial(find_more, pid, processes)
 
 
@@ -489,9 +487,10 @@ def _describe(path: Path, target: str, processes: ProcessSet, *, to_leave: bool)
     if target.startswith(("anon_inode:", "pidfd:")):
         kind = target.removeprefix("anon_inode:").strip("[]").partition(":")[0]
         return "" if kind in KNOWN else f"of an unsupported type: {kind}"
+    is_recreated = processes.scope.has_shared_objects and target in terminals.MASTERS
     # Skip ssid's own files: a process that reads its own cantmove has that file open, and would
     # read nothing.
-    if target.startswith(("pipe:", OURS)) or (processes.is_tree and target in terminals.MASTERS):
+    if target.startswith(("pipe:", OURS)) or is_recreated:
         return ""
     status = path.stat()
     is_device = stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode)

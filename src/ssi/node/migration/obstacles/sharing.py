@@ -85,7 +85,7 @@ def _inspect(pid: int, processes: ProcessSet) -> Iterator[tuple[str, int]]:
     counters = {fd: _kind_of(name) for fd, name in own if _kind_of(name) in COUNTERS}
     ordered = OpenFiles(pid, counters)
     memory = dict(_list_memory(pid, processes))
-    for other in processes.outsiders if processes.is_tree else list_others(pid):
+    for other in processes.outsiders if processes.scope.has_descendants else list_others(pid):
         same = next((kind for kind in _TABLES if compare(pid, other, kind) == 0), None)
         if same:
             yield _TABLES[same], other

@@ -59,7 +59,9 @@ def _describe_inet(protocol: str, inode: int) -> str:
 def _describe_unix(inode: int, processes: ProcessSet, *, to_leave: bool) -> str:
     socket_, own = ask_unix(inode), processes.sockets
     if socket_.state == TCP_LISTEN:
-        return "" if processes.is_tree else "a listening Unix socket (try `--tree`)"
+        return (
+            "" if processes.scope.has_shared_objects else "a listening Unix socket (try `--tree`)"
+        )
     is_server = socket_.name and socket_.kind == socket.SOCK_DGRAM
     if to_leave and is_server and (clients := find_clients(inode) - set(own)):
         return f"the Unix socket {socket_.name}, to which {name_owner(clients)} is connected"
@@ -70,7 +72,7 @@ def _describe_unix(inode: int, processes: ProcessSet, *, to_leave: bool) -> str:
 
 def _describe_file(inode: int, processes: ProcessSet) -> str:
     """Except in a tree, CRIU recreates a socket's file as root, wherever its name then points."""
-    name = "" if processes.is_tree else ask_unix(inode).name
+    name = "" if processes.scope.has_shared_objects else ask_unix(inode).name
     if not name or name.startswith("@"):
         return ""
     process = read_caller(processes.first)
@@ -89,7 +91,7 @@ def _describe_file(inode: int, processes: ProcessSet) -> str:
 
 def _describe_half(socket_: UnixSocketInfo, processes: ProcessSet, *, to_leave: bool) -> str:
     name = socket_.name or ask_unix(socket_.peer).name
-    if processes.is_tree and socket_.peer and (name or not to_leave):
+    if processes.scope.has_descendants and socket_.peer and (name or not to_leave):
         what = f"the Unix socket {name}" if name else "a Unix socket"
         return f"{what}, connected to {name_owner([socket_.peer])}"
     if not to_leave:

@@ -11,9 +11,9 @@ from ssi.node.process.local.jobcontrol import parent_of, session_of
 from ssi.node.process.table.location import Locator
 
 
-def find_absent(first: int, locator: Locator) -> Iterator[str]:
-    """Yield each descendant for which this node has only a ghost or a proxy."""
-    for pid in locator.kernel.list_tree(first)[1:]:
+def find_absent(processes: ProcessSet, locator: Locator) -> Iterator[str]:
+    """Yield each member for which this node has only a ghost or a proxy."""
+    for pid in processes.list_descendants():
         if locator.only_holds_pid(pid):
             yield f"its descendant {pid} runs on node{locator.find(pid)}"
 
@@ -25,5 +25,5 @@ def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
             "the process is in a different time namespace than the top of the process tree, "
             "because one of them has migrated alone"
         )
-    if pid != processes.first and session_of(pid) not in {0, pid, session_of(parent_of(pid))}:
+    if session_of(pid) not in {0, pid, session_of(parent_of(pid))}:
         yield "the process is neither in its parent's session nor a session leader"

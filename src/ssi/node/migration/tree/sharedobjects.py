@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Saves and restores a process tree's terminals, FIFOs, Unix servers and syslog connections.
 
-CRIU cannot restore these objects correctly, so ssid creates them and passes them to the plugin.
+CRIU cannot restore these objects correctly, so ssid creates them and passes them to the plugin. A
+single process has none of them, so each operation does nothing for it.
 """
 
 from __future__ import annotations
@@ -70,7 +71,10 @@ class Objects(Record):
 
 
 def _load(directory: Path) -> Objects:
-    return wire.load(Objects, wire.decode(read_bytes(directory / IMAGE)))
+    try:
+        return wire.load(Objects, wire.decode(read_bytes(directory / IMAGE)))
+    except FileNotFoundError:
+        return Objects()  # the images of a single process
 
 
 def _list_ends(directory: Path, holders: Holders, side: Side, index: int) -> Iterator[End]:
@@ -113,7 +117,8 @@ class Copies:
         """Close ssid's descriptors of the objects, which would hide an end of file."""
         async with self._turn:
             self._is_closed = True
-            await asyncio.to_thread(close_all, [*self._masters.values(), *self._pipes.values()])
+            if fds := [*self._masters.values(), *self._pipes.values()]:
+                await asyncio.to_thread(close_all, fds)
 
     def _answer(self, question: Question, number: int, asker: int) -> PluginAnswer:
         if question == Question.FILE:
@@ -177,12 +182,19 @@ class SharedObjects:
 
     def list_fifos(self, processes: ProcessSet) -> list[str]:
         """Return the paths of the FIFOs that migrate with the tree; may block on GFS2."""
+        if not processes.scope.has_shared_objects:
+            return []
         ends = list(self._io_proxy.ends.values())
         foreign = {read_name(end.about) for end in ends if end.kind is ObjectKind.FIFO}
-        return list(fifos.list_private(processes, foreign)) if processes.is_tree else []
+        return list(fifos.list_private(processes, foreign))
 
-    def save(self, processes: ProcessSet, directory: Path) -> Objects:
-        """Add a dumped tree's objects to its images; raises OSError."""
+    async def save(self, processes: ProcessSet, directory: Path) -> Objects:
+        """Add the objects of dumped processes to their images; raises OSError."""
+        if not processes.scope.has_shared_objects:
+            return Objects()
+        return await asyncio.to_thread(self._save, processes, directory)
+
+    def _save(self, processes: ProcessSet, directory: Path) -> Objects:
         ptys, pipes, ends = [], [], list[End]()
         for index, (name, holders) in enumerate(terminals.list_masters(processes).items()):
             with duplicated(*holders[0]) as master:
@@ -201,9 +213,14 @@ class SharedObjects:
         write_bytes(directory / IMAGE, wire.encode(objects))
         return objects
 
-    def has_newcomer(self, first: int, directory: Path) -> bool:
+    async def has_newcomer(self, processes: ProcessSet, directory: Path) -> bool:
         """Return whether an outsider has reached a socket or a FIFO of a frozen tree."""
-        objects, processes = _load(directory), ProcessSet(first, is_tree=True)
+        objects = _load(directory)
+        if not objects.bound and not objects.pipes:
+            return False
+        return await asyncio.to_thread(self._has_newcomer, processes, objects)
+
+    def _has_newcomer(self, processes: ProcessSet, objects: Objects) -> bool:
         if any(map(servers.has_client, objects.bound)):
             return True
         if not objects.pipes:
@@ -211,17 +228,16 @@ class SharedObjects:
         now = [fifos.read(path, processes) for path in self.list_fifos(processes)]
         return any(one not in now for one in objects.pipes)
 
-    async def release(self, first: int, directory: Path, target: int) -> None:
+    async def release(self, processes: ProcessSet, directory: Path, target: int) -> None:
         """Prepare a frozen tree for its removal from this node."""
         objects = _load(directory)
         for fifo in objects.pipes:
             await self._homes.release(fifo.name, Home(target, self._homes.view.boot_of(target)))
         if objects.ptys:
-            await asyncio.to_thread(terminals.detach_all, ProcessSet(first, is_tree=True))
+            await asyncio.to_thread(terminals.detach_all, processes)
 
-    async def claim(self, first: int, directory: Path) -> None:
+    async def claim(self, processes: ProcessSet, directory: Path) -> None:
         """Own a restored tree's FIFOs from now on, by opening them in the user environment."""
-        processes = ProcessSet(first, is_tree=True)
         for fifo in _load(directory).pipes:
             for pid, fd in processes.holders.get(fifo.path, [])[:1]:
                 try:

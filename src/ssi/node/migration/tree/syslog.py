@@ -20,7 +20,7 @@ _NAMES = frozenset({PATH, "/dev/log"})
 
 def is_client(inode: int, processes: ProcessSet) -> bool:
     """Return whether a socket of a process tree is such a connection."""
-    if not processes.is_tree:
+    if not processes.scope.has_shared_objects:
         return False
     one = ask_unix(inode)
     if one.kind != socket.SOCK_DGRAM or one.name or one.halves or not one.peer:

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Finds out which objects a process or process tree shares with other processes.
+"""The processes that migrate or are saved together, and what they share with other processes.
 
-The *members* of a process set migrate or are saved together. All other processes are *outsiders*.
+A single process is a set with one member. All processes outside a set are its *outsiders*.
 """
 
 from __future__ import annotations
 
+import enum
 import functools
 import os
 from collections.abc import Collection, Iterator, Sequence
@@ -28,24 +29,59 @@ def _index(listings: dict[int, list[tuple[int, str]]]) -> dict[str, Holders]:
     return found
 
 
-class ProcessSet:
-    """One inspection of a process or process tree. Each fact is read on first use, and cached."""
+class Scope(enum.StrEnum):
+    """What migrates or is saved with a process.
 
-    def __init__(self, first: int, *, is_tree: bool = False) -> None:
+    The properties list how a single process differs from a tree, even from a tree of one process.
+    Other code tests these properties, and not the scope itself.
+    """
+
+    PROCESS = "process"
+    TREE = "tree"
+
+    @property
+    def has_descendants(self) -> bool:
+        """Whether the descendants are members, which CRIU forks. Otherwise they stay behind."""
+        return self is Scope.TREE
+
+    @property
+    def has_shared_objects(self) -> bool:
+        """Whether ssid recreates terminals, FIFOs and Unix servers (tree/sharedobjects.py)."""
+        return self is Scope.TREE
+
+    @property
+    def has_deleted_files(self) -> bool:
+        """Whether a checkpoint contains the deleted files in use, which needs format 2."""
+        return self is Scope.TREE
+
+    @property
+    def allows_post_copy(self) -> bool:
+        """Whether the memory may bypass CRIU. A tree would need a pager for each process."""
+        return self is Scope.PROCESS
+
+
+class ProcessSet:
+    """One inspection of a set of processes. Each fact is read on first use, and cached."""
+
+    def __init__(self, first: int, scope: Scope = Scope.PROCESS) -> None:
         self.first = first
-        self.is_tree = is_tree
+        self.scope = scope
         self._maps: dict[int, bytes] = {}
         self.on_root: set[tuple[str, str]] = set()
         """The mapped files known to be on the root file system, by device and path."""
 
     def look_again(self) -> ProcessSet:
-        return ProcessSet(self.first, is_tree=self.is_tree)
+        return ProcessSet(self.first, self.scope)
+
+    def list_descendants(self) -> Sequence[int]:
+        """Return the descendants that belong to the set at this moment, including zombies."""
+        return list_tree(self.first)[1:] if self.scope.has_descendants else ()
 
     @functools.cached_property
     def pids(self) -> Sequence[int]:
         """The living processes, each after its parent."""
-        below = list_tree(self.first)[1:] if self.is_tree else []
-        return [self.first, *(pid for pid in below if state_of(pid) not in "ZX")]
+        living = (pid for pid in self.list_descendants() if state_of(pid) not in "ZX")
+        return [self.first, *living]
 
     @functools.cached_property
     def opened(self) -> dict[int, list[tuple[int, str]]]:
@@ -70,16 +106,13 @@ class ProcessSet:
         return {int(name[8:-1]): self.holders[name][0] for name in names}
 
     def _list_outsiders(self) -> Iterator[int]:
+        """Yield the outsiders, and possibly members that have been forked meanwhile."""
         return (pid for pid in list_others(self.first) if pid not in self.pids)
-
-    def _list_late(self) -> Collection[int]:
-        """Return the current process tree, as a child forked meanwhile is not an outsider."""
-        return list_tree(self.first) if self.is_tree else ()
 
     @functools.cached_property
     def outsiders(self) -> Collection[int]:
         """The other cluster-wide PIDs on this node."""
-        return sorted(set(self._list_outsiders()).difference(self._list_late()))
+        return sorted(set(self._list_outsiders()).difference(self.list_descendants()))
 
     @functools.cached_property
     def outside(self) -> dict[str, Holders]:
@@ -87,7 +120,7 @@ class ProcessSet:
         listings = {pid: list_open(pid) for pid in self._list_outsiders()}
         if self.first != os.getpid() and not origin_of(os.getpid()):
             listings[os.getpid()] = list_open(os.getpid())
-        for pid in self._list_late():
+        for pid in self.list_descendants():
             listings.pop(pid, None)
         return _index(listings)
 

@@ -74,7 +74,6 @@ class LocalKernel:
     group_of = staticmethod(jobcontrol.group_of)
     session_of = staticmethod(jobcontrol.session_of)
     list_children = staticmethod(jobcontrol.list_children)
-    list_tree = staticmethod(jobcontrol.list_tree)
     list_group = staticmethod(jobcontrol.list_group)
     list_zombies = staticmethod(jobcontrol.list_zombies)
     list_people = staticmethod(jobcontrol.list_people)

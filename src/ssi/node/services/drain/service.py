@@ -25,6 +25,7 @@ from ssi.node.cluster.state.services import Clear
 from ssi.node.cluster.state.view import Cordon
 from ssi.node.migration.obstacles.obstacles import LOOK_AGAIN_S, LOOKS
 from ssi.node.migration.space import ProcessSpace
+from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.process.local.jobcontrol import list_children
 from ssi.node.services.drain import plan
 from ssi.node.services.drain.cordons import restore_cordons, set_cordon
@@ -133,7 +134,7 @@ class Drain:
         if item is None or item.fate is Fate.BLOCKS:
             return item
         try:
-            node = await self._leveller.send_away(pid, is_tree=True)
+            node = await self._leveller.send_away(ProcessSet(pid, Scope.TREE))
         except ProcessLookupError:
             return None
         except SsiError as error:
@@ -229,19 +230,19 @@ class Drain:
             heads = list_heads(await self._survey.list_work())
             await asyncio.sleep(LOOK_AGAIN_S if look and heads else 0)
             for pid in heads:
-                staying[pid] = await self._save(pid, is_tree=True)
+                staying[pid] = await self._save(ProcessSet(pid, Scope.TREE))
         for pid in await self._survey.list_work():
             if not self._space.locator.only_holds_pid(pid):
-                staying[pid] = await self._save(pid, is_tree=True)
+                staying[pid] = await self._save(ProcessSet(pid, Scope.TREE))
                 if staying[pid] and list_children(pid):
-                    staying[pid] = await self._save(pid, is_tree=False)
+                    staying[pid] = await self._save(ProcessSet(pid))
 
-    async def _save(self, pid: int, *, is_tree: bool) -> str:
-        """Migrate a process away; return the reason if it has to stay."""
+    async def _save(self, processes: ProcessSet) -> str:
+        """Migrate processes away; return the reason if they have to stay."""
         try:
-            if found := await self._space.obstacles.find(pid, is_tree=is_tree):
+            if found := await self._space.obstacles.find(processes):
                 return found[0]
-            await self._leveller.send_away(pid, is_tree=is_tree)
+            await self._leveller.send_away(processes)
         except ProcessLookupError:
             return ""
         except SsiError as error:

@@ -16,7 +16,7 @@ from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.obstacles.obstacles import LOOKS
 from ssi.node.migration.space import ProcessSpace
 from ssi.node.objects.connections.connection import Connection
-from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.process.lifecycle.body import BodyPhase
 from ssi.node.process.service.processes import Choice, list_chosen
 from ssi.node.services.drain import needs, plan, trees
@@ -49,12 +49,12 @@ class Survey:
 
     async def judge_tree(self, pid: int) -> DrainItem | None:
         """Return the fate of a process tree that is about to migrate; None if it has exited."""
-        return await self._judge(pid, self._space.obstacles.find_among)
+        return await self._judge(pid, self._space.obstacles.find)
 
     async def _judge(
         self, pid: int, find: Callable[[ProcessSet], Awaitable[list[str]]]
     ) -> DrainItem | None:
-        processes = ProcessSet(pid, is_tree=True)
+        processes = ProcessSet(pid, Scope.TREE)
         more = f" and {len(processes.pids) - 1} more" if processes.pids[1:] else ""
         name = f"({make_printable(read_name(pid))}){more}"
         try:
@@ -72,7 +72,7 @@ class Survey:
 
     def _list_needs(self, pid: int) -> list[str]:
         for _ in range(LOOKS):
-            processes = ProcessSet(pid, is_tree=True)
+            processes = ProcessSet(pid, Scope.TREE)
             leads_away = functools.partial(self._leads_away, processes)
             with contextlib.suppress(OSError):  # the process tree has changed
                 fifos = self._space.shared_objects.list_fifos(processes)
@@ -128,7 +128,7 @@ class Survey:
             DrainItem(Fate.BLOCKS, "process", f"on node{space.locator.find(pid)}", reason, pid=pid)
             for pid, reason in (await self.list_needy()).items()
         ]
-        pids = [pid for first in moving for pid in ProcessSet(first, is_tree=True).pids]
+        pids = [pid for first in moving for pid in ProcessSet(first, Scope.TREE).pids]
         items += _describe_connections(space.connections.list_homed(pids))
         items += _describe_connections(await space.connections.leftovers.list_forwarded())
         # A server removes its semaphores when it stops.

@@ -33,6 +33,7 @@ from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.descriptors import find_changes
 from ssi.node.migration.obstacles.obstacles import ask_about, check_right
 from ssi.node.migration.space import ProcessSpace
+from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.local.jobcontrol import parent_of
 from ssi.node.process.table.inquiries import Inquiry, Reply
 from ssi.node.services.leveller import choice
@@ -341,15 +342,15 @@ class Leveller:
 
     async def _find_obstacles(self, pid: int) -> list[str]:
         """Return the reasons why the leveller must not migrate a process on its own initiative."""
-        if found := await self._space.obstacles.find(pid):
+        if found := await self._space.obstacles.find(ProcessSet(pid)):
             return found
         if is_dispatcher(pid):
             return [DISPATCHES]
         is_connected = await by_own_thread(lambda: self._space.connections.has_any(pid))
         return [CONNECTED] if is_connected else await by_own_thread(lambda: find_changes(pid))
 
-    async def send_away(self, pid: int, *, is_tree: bool) -> int:
-        """Move a process to the least loaded node that accepts it; return that node.
+    async def send_away(self, processes: ProcessSet) -> int:
+        """Move processes to the least loaded node that accepts them; return that node.
 
         Raises ProcessLookupError, and SsiError with the first node's reason.
         """
@@ -358,12 +359,13 @@ class Leveller:
         nodes = view.workers or (view.members if self._space.rpc.is_leaving else ())
         # A node that has just booted has heard no loads yet.
         loads = {node: known.get(node, here) for node in nodes if node != self._cluster.node}
+        pid, scope = processes.first, processes.scope
         job, errors = Job(pid, 1.0, 0.0, 0.0, 0), []
         while node := choice.choose_place(job.wanted, job.memory_mib, loads, None):
             del loads[node]
             try:
                 if (await self._space.rpc.ask(node, OfferProcess(job, here, Cause.LEAVING)))[0]:
-                    await self._space.departures.move(pid, node, ROOT, whole=True, is_tree=is_tree)
+                    await self._space.departures.move(pid, node, ROOT, scope, whole=True)
                     self._arrivals.pop(pid, None)
                     self.loads.expect(node, job.wanted)
                     return node

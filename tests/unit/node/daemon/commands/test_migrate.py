@@ -29,7 +29,7 @@ class Nodes:
         self.moved: list[tuple[int, int]] = []
         self.whole: list[bool] = []
 
-    async def move(self, pid: int, target: int, _caller: object, *, whole: bool, **_) -> None:
+    async def move(self, pid: int, target: int, *_: object, whole: bool) -> None:
         """Move a process, unless its PID is KEPT, EMPTY or GONE."""
         if pid in (KEPT, EMPTY):
             raise CannotMove(f"{pid}: it is kept", number=errno.EBUSY)
@@ -38,7 +38,7 @@ class Nodes:
         self.moved.append((pid, target))
         self.whole.append(whole)
 
-    async def ask(self, pid: int, _caller: object, **_) -> list[str]:
+    async def ask(self, pid: int, *_: object, **__: object) -> list[str]:
         """Return the obstacles of a process."""
         return ["it is kept", "twice"] if pid == KEPT else []
 

@@ -29,6 +29,7 @@ from ssi.node.migration.criu.rewrite import FileType, list_files
 from ssi.node.migration.files import usedfiles
 from ssi.node.migration.files.usedfiles import NamedFile, UsedFiles
 from ssi.node.migration.move.arrival import ArrivalStage
+from ssi.node.migration.tree.sharedobjects import Copies
 from support.children import running
 
 KEY = b"k" * 32
@@ -225,7 +226,9 @@ def test_a_caller_needs_the_saved_capabilities() -> None:
 
 def test_a_restart_restores_only_once(tmp_path: Path) -> None:
     async def scene() -> None:
-        restart = _Restart(SAVED, Caller(os.getppid(), (0, 0, 0), (0, 0, 0), ()), tmp_path)
+        restart = _Restart(
+            SAVED, Caller(os.getppid(), (0, 0, 0), (0, 0, 0), ()), tmp_path, Copies(tmp_path)
+        )
         first = asyncio.create_task(restart.on_question(Question.READY, SAVED.pid, os.getpid()))
         await restart.wait(ArrivalStage.READY)
         restart.reach(ArrivalStage.CONTINUES)

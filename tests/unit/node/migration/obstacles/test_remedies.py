@@ -70,7 +70,7 @@ def test_an_inspection_completes_its_reasons(monkeypatch, to_leave, remedy):
     monkeypatch.setattr(obstacles.Obstacles, "_inspect", MagicMock(return_value=found))
     monkeypatch.setattr(obstacles.Obstacles, "_find_pins", MagicMock(return_value=[]))
     inspector = obstacles.Obstacles(MagicMock(node=2), MagicMock(), MagicMock(), MagicMock())
-    said = asyncio.run(inspector.find_among(ProcessSet(os.getpid()), to_leave=to_leave, tracer=1))
+    said = asyncio.run(inspector.find(ProcessSet(os.getpid()), to_leave=to_leave, tracer=1))
     assert said == [f"descriptor 3 is local to node2: /a{remedy}"]
 
 
