@@ -25,7 +25,7 @@ _OWN_RUN = 1 << 50
 _NODE_AT, _NAMED_AT, _NODE_MASK = 52, 36, 0x7F
 
 KEPT_ALIVE = (
-    "keepalive runs the process on this node (register the program with `spawndaemon -U` to let it "
+    "keepalive runs the process on {} (register the program with `spawndaemon -U` to let it "
     "migrate)"
 )
 A_SERVICE = (
@@ -120,9 +120,9 @@ def read_mark(pid: int) -> Mark | None:
     return None if mark and mark.sessions and mark.main != pid else mark
 
 
-def find_obstacle(pid: int) -> str:
+def find_obstacle(pid: int, node_name: str = "this node") -> str:
     """Return why a local process's service forbids its migration; "" if it may migrate."""
     mark = read_mark(pid)
     if mark is None or mark.floats:
         return ""
-    return A_SERVICE if mark.service else KEPT_ALIVE
+    return A_SERVICE if mark.service else KEPT_ALIVE.format(node_name)

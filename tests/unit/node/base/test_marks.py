@@ -55,7 +55,7 @@ def test_children_inherit_it_whatever_environment_they_have() -> None:
     with subprocess.Popen(words, stdin=pipe, stdout=pipe, text=True) as process:
         assert not find_obstacle(process.pid)
         mark_process(process.pid, Mark(LINEAGE, 1))
-        assert find_obstacle(process.pid) == KEPT_ALIVE
+        assert find_obstacle(process.pid, "node2") == KEPT_ALIVE.format("node2")
         wanted = make_limits(os.getpid(), Mark(LINEAGE, 1))[-1][0]
         assert process.communicate("\n")[0] == f"{wanted}\n"
 

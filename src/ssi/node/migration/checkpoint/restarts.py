@@ -311,7 +311,7 @@ class Restarts:
             )
             if restart.stage < ArrivalStage.READY:
                 child.kill()
-                raise CannotMove(criu.read_errors(restart.directory))
+                raise criu.read_failure(restart.directory)
 
     async def _check_held(self, restart: _Restart, pid: int) -> None:
         """Raise CannotMove unless the frozen process has only permitted credentials and files."""

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 
 from ssi.node.base.smallfiles import read_text
 from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.process.local.remedies import Remedy
 
 INSTRUCTIONS = (
     "abm",
@@ -54,4 +55,7 @@ def check_instructions(flags: Iterable[str], source: int, target: int) -> None:
     """Raise CannotMove if a process of `source` would meet an illegal instruction here."""
     if missing := set(flags).difference(list_instructions()):
         words = " ".join(sorted(missing)[:5])
-        raise CannotMove(f"the CPU of node{target} lacks features that node{source} has: {words}")
+        raise CannotMove(
+            f"the CPU of node{target} lacks features that node{source} has: {words}",
+            hint=Remedy.OTHER_NODE,
+        )

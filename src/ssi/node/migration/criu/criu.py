@@ -15,6 +15,7 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
+from ssi.common.errors import SsiError
 from ssi.common.tools import BIN, OWN_PATH
 from ssi.node.base.processes import URGENT, start_process
 from ssi.node.base.scripts import read_script
@@ -22,6 +23,7 @@ from ssi.node.base.smallfiles import replace_file
 from ssi.node.ioproxy.program import close_all
 from ssi.node.migration.criu.rewrite import find_port
 from ssi.node.process.files.processset import Scope
+from ssi.node.process.local.remedies import Remedy
 from ssi.node.process.table.inquiries import Refusal
 from ssi.node.userland.launcher import Program
 from ssi.node.userland.root import SYSROOT, script_argv
@@ -104,6 +106,11 @@ class CannotMove(Refusal):
     """A migration, checkpoint or restart is refused or has failed."""
 
     code = "cannot-move"
+
+    @classmethod
+    def after(cls, words: str, error: OSError | SsiError) -> CannotMove:
+        """Return a refusal that gives `error` as its cause, and keeps that error's remedy."""
+        return cls(f"{words}: {error}", hint=error.hint if isinstance(error, SsiError) else None)
 
 
 class Changed(CannotMove):
@@ -246,12 +253,12 @@ def opened(directory: Path) -> Iterator[tuple[list[int], list[int]]]:
         close_all([images, null])
 
 
-def read_errors(directory: Path) -> str:
-    """Return the errors of CRIU's log in one line."""
+def read_failure(directory: Path) -> CannotMove:
+    """Return the errors of CRIU's log as a refusal of one line."""
     try:
         text = (directory / "log").read_text(errors="replace")
     except OSError:
-        return "CRIU did not start"
+        return CannotMove("CRIU did not start")
     errors = re.findall(r"Error \([^)]*\): (.*)", text)
     for pattern, words in (
         (_NOT_THERE, "its file {} was renamed or removed during the migration"),
@@ -259,13 +266,14 @@ def read_errors(directory: Path) -> str:
         (_NOT_BOUND, "its Unix socket {} has been replaced or removed"),
     ):
         if lost := pattern.search(text):
-            return words.format(*lost.groups())
+            return CannotMove(words.format(*lost.groups()))
     if taken := _PORT_TAKEN.search(text):
-        return f"its port {find_port(directory, int(taken[1]))} is in use on the target node"
+        port = find_port(directory, int(taken[1]))
+        return CannotMove(f"its port {port} is in use on the target node", hint=Remedy.OTHER_NODE)
     if re.search(r"Can't restore .* queue data", text):
-        return (
+        return CannotMove(
             "the target node has no room for the data in the process's TCP buffers (raise "
             "net.ipv4.tcp_mem there)"
         )
     useful = [_BY_INODE.sub("", line) for line in errors if "FAILED" not in line]
-    return "; ".join(dict.fromkeys(useful)) or "CRIU failed"
+    return CannotMove("; ".join(dict.fromkeys(useful)) or "CRIU failed")

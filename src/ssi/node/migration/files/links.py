@@ -12,6 +12,7 @@ from pathlib import Path
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import kernelfiles
 from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.local.remedies import Obstacle, Remedy
 
 DELETED = " (deleted)"
 """The suffix that /proc adds to an unlinked name."""
@@ -29,10 +30,12 @@ def find_link(pid: int, path: str, inode: int) -> str:
         for entry in entries:
             if entry.inode() == inode:
                 return str(directory / entry.name)
-    raise CannotMove(f"its open file {path} now has a name only in another directory")
+    raise CannotMove(
+        f"its open file {path} now has a name only in another directory", hint=Remedy.AWAIT_CLOSE
+    )
 
 
-def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[Obstacle]:
     """Yield a reason for each unlinked file whose remaining names are in other directories."""
     seen = set()
     links = [
@@ -51,4 +54,4 @@ def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
         except FileNotFoundError:
             continue  # the file has just been closed
         except CannotMove as error:
-            yield str(error)
+            yield Obstacle.of(error)

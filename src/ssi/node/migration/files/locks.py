@@ -32,6 +32,7 @@ from ssi.node.migration.criu.watched import Watched
 from ssi.node.process.files import flocks
 from ssi.node.process.files.descriptors import is_on_root, is_same
 from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.local.remedies import Obstacle, Remedy
 
 LOCKSPACE = "root"
 """The DLM lock space of the root file system, which mount has created."""
@@ -69,21 +70,24 @@ def list_locks(pid: int) -> list[Lock]:
     return found
 
 
-def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[Obstacle]:
     """Yield a reason for each lock of a process that cannot migrate."""
     for fd, path in processes.opened[pid]:
         if path.startswith("/") and flocks.find_held(pid, fd):
-            yield f"the process shares a lock on {path} with processes on its previous node"
+            yield Obstacle(
+                f"the process shares a lock on {path} with processes on its previous node",
+                Remedy.AWAIT_UNLOCK,
+            )
     held = list_locks(pid)
     sharers = processes.find_sharers(pid, {lock.fd for lock in held})
     for lock in held:
         what = f"the process holds a lock on {lock.path}"
         if lock.kind not in KINDS:
-            yield f"{what}, a {lock.kind.lower()}"
+            yield Obstacle(f"{what}, a {lock.kind.lower()}", Remedy.AWAIT_UNLOCK)
         elif not is_on_root(lock.path, Path(f"/proc/{pid}/fd/{lock.fd}").stat()):
-            yield what
+            yield Obstacle(what, Remedy.AWAIT_UNLOCK)
         elif others := [o for o, fd in sharers[lock.fd] if is_same(pid, lock.fd, o, fd)]:
-            yield f"{what}, which process {others[0]} also has open"
+            yield Obstacle(f"{what}, which process {others[0]} also has open", Remedy.MOVE_TREE)
 
 
 def _waits(number: int, operation: int) -> bool:
@@ -179,6 +183,7 @@ class Locks:
                 raise CannotMove(
                     f"process {one.pid} on node{one.node} is waiting for the process's lock on "
                     f"{paths[one.inode]}",
+                    hint=Remedy.AWAIT_UNLOCK,
                     number=errno.EAGAIN,
                 )
 

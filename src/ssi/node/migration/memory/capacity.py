@@ -58,13 +58,20 @@ def estimate(pages: int, *, lazy: bool = False, keeps_images: bool = False) -> i
     return size + (0 if lazy else images) + SPARE
 
 
-def check(pages: int, promised: int = 0, *, lazy: bool = False, keeps_images: bool = False) -> None:
+def check(
+    pages: int,
+    promised: int = 0,
+    *,
+    lazy: bool = False,
+    keeps_images: bool = False,
+    hint: str | None = None,
+) -> None:
     """Raise CannotMove if there is no room here for a process with this many pages.
 
     `promised` is the number of pages still to come for other processes.
     """
     wanted = estimate(pages, lazy=lazy, keeps_images=keeps_images)
-    _require(wanted, promised, "the process needs {} MiB of memory on the target node")
+    _require(wanted, promised, "the process needs {} MiB of memory on the target node", hint)
 
 
 def check_images(pages: int) -> None:
@@ -72,10 +79,12 @@ def check_images(pages: int) -> None:
     _require(pages * mmap.PAGESIZE + SPARE, 0, "the checkpoint needs {} MiB of this node's memory")
 
 
-def _require(wanted: int, promised: int, need: str) -> None:
+def _require(wanted: int, promised: int, need: str, hint: str | None = None) -> None:
     fields = dict(line.split(":") for line in read_text("/proc/meminfo").splitlines())
     available, swap = (int(fields[name].split()[0]) for name in ("MemAvailable", "SwapFree"))
     # Swap is compressed memory: a swapped page takes about half of its size.
     free = (available + swap // 2) * 1024 - promised * mmap.PAGESIZE
     if wanted > free:
-        raise CannotMove(f"{need.format(wanted // 2**20)}, but only {free // 2**20} MiB are free")
+        raise CannotMove(
+            f"{need.format(wanted // 2**20)}, but only {free // 2**20} MiB are free", hint=hint
+        )

@@ -257,10 +257,10 @@ class Arrival(Progress):
             await locks.check(self.locks, {taker.pid for taker in self.takers})
         elif self.stage == ArrivalStage.REFUSED:
             raise criu.CannotMove("the migration was cancelled, and the process stays on its node")
+        elif still:
+            raise criu.read_failure(self.directory)
         else:
-            raise criu.CannotMove(
-                criu.read_errors(self.directory) if still else "CRIU makes no progress"
-            )
+            raise criu.CannotMove("CRIU makes no progress")
 
     @classmethod
     def find(cls, calls: Criu, directory: Path) -> Arrival | None:

@@ -38,6 +38,7 @@ from ssi.node.process.lifecycle.body import Body, on_drop
 from ssi.node.process.lifecycle.ghost import GhostKind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.lifecycle.transit import Transit
+from ssi.node.process.local.remedies import Remedy
 from ssi.node.process.table.bodies import FD_MASK
 from ssi.node.process.table.recovery import Recovered
 from ssi.node.process.wiring import ProcessTable
@@ -141,6 +142,7 @@ class Arrivals:
             self._pagers.count_missing() + request.planned,
             lazy=request.mode == TransferMode.LATER,
             keeps_images=bool(request.demand.parents),
+            hint=Remedy.OTHER_NODE,
         )
 
     async def _answer_arrive(self, request: messages.Arrive, call: Call) -> None:
@@ -240,7 +242,9 @@ class Arrivals:
 
         await wait_at_most(CHILD_S, wait_rest())
         if list_leaving():
-            raise criu.CannotMove("its child is already being migrated", number=errno.EALREADY)
+            raise criu.CannotMove(
+                "its child is already being migrated", hint=Remedy.WAIT, number=errno.EALREADY
+            )
 
     async def _restore_with_children(self, arrival: Arrival) -> None:
         """Restore the process, in the place of its ghost or proxy if any; raises CannotMove."""
@@ -297,10 +301,12 @@ class Arrivals:
             with criu.opened(arrival.directory) as (fds, numbers):
                 await self._bodies.run_program(body, program, dict(zip(numbers, fds, strict=True)))
             if body.now.pid != arrival.pid:
-                raise criu.CannotMove(f"PID {arrival.pid} is in use on the target node")
+                raise criu.CannotMove(
+                    f"PID {arrival.pid} is in use on the target node", hint=Remedy.OTHER_NODE
+                )
             await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
         except (OSError, SsiError) as error:
-            raise criu.CannotMove(f"the process cannot be restored: {error}") from error
+            raise criu.CannotMove.after("the process cannot be restored", error) from error
 
     async def _find_place(self, arrival: Arrival, body: Cell[Body]) -> Program:
         """Find or start the parent proxy; return the program that becomes the process."""

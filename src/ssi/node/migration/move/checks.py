@@ -21,8 +21,8 @@ from ssi.node.migration.move.departure import Leaver
 from ssi.node.migration.move.dependencies import Dependencies
 from ssi.node.migration.move.inspection import Inspection, check_accepted
 from ssi.node.migration.obstacles.obstacles import ListObstacles, ask_about
-from ssi.node.migration.obstacles.remedies import add_remedy
 from ssi.node.process.files.processset import ProcessSet, Scope
+from ssi.node.process.local.remedies import Obstacle
 from ssi.node.process.table.inquiries import Reply
 from ssi.node.process.wiring import ProcessTable
 
@@ -81,7 +81,7 @@ class MoveChecks:
             await self._check_objects(processes)
             return await self._try_targets(processes, planned, whole=whole)
         except CannotMove as error:
-            return [add_remedy(str(error))]
+            return [str(Obstacle.of(error))]
 
     async def _check_objects(self, processes: ProcessSet) -> None:
         """Raise CannotMove for the refusals that come after the inspection."""

@@ -36,11 +36,11 @@ from ssi.node.migration.obstacles import threads
 from ssi.node.migration.obstacles.obstacles import (
     raise_refusal,
 )
-from ssi.node.migration.obstacles.remedies import add_remedy
 from ssi.node.process.files.processset import ProcessSet, Scope
 from ssi.node.process.lifecycle.body import on_move_end
 from ssi.node.process.lifecycle.messages import ChildLeft
 from ssi.node.process.lifecycle.transit import Transit
+from ssi.node.process.local.remedies import Obstacle, Remedy
 from ssi.node.process.table.inquiries import NOBODY, Reply
 from ssi.node.process.table.recovery import Recovered
 from ssi.node.process.wiring import ProcessTable
@@ -152,7 +152,7 @@ class Departures:
         try:
             # The process is CRIU now, which belongs to root.
             if Transit.RETURNING in self._locator.transit_of(pid):
-                return Reply(errno.EALREADY, text=add_remedy(MOVING))
+                return Reply(errno.EALREADY, text=str(Obstacle(MOVING, Remedy.WAIT)))
             self._criu.check_right(pid, request.caller)
             await self._move_alone(request)
         except (ProcessLookupError, FileNotFoundError) as error:
@@ -166,14 +166,14 @@ class Departures:
             number = errno.EHOSTDOWN if isinstance(error, NodeLost) else errno.EIO
             if isinstance(error, CannotMove):
                 number = error.number
-            return Reply(number, text=add_remedy(str(error)))
+            return Reply(number, text=str(Obstacle.of(error)))
         return Reply()
 
     async def _move_alone(self, request: messages.Move) -> None:
         """Move a process unless the process is moving already."""
         pids, target = set(self._look_at(request).pids), request.target
         if any(Transit.LEAVING in self._locator.transit_of(pid) for pid in pids):
-            raise CannotMove(MOVING, number=errno.EALREADY)
+            raise CannotMove(MOVING, hint=Remedy.WAIT, number=errno.EALREADY)
         self._locator.begin_departure(request.once, pids)
         try:
             for before in [one for one in self._all.values() if pids.intersection(one.pids)]:
@@ -205,7 +205,9 @@ class Departures:
         if not self._rpc.is_alive(target):
             raise CannotMove(f"node{target} is not up", number=errno.EHOSTDOWN)
         if self._rpc.is_cordoned(target) and not self._rpc.is_leaving:
-            raise CannotMove(f"node{target} is cordoned", number=errno.EHOSTDOWN)
+            raise CannotMove(
+                f"node{target} is cordoned", hint=Remedy.UNCORDON, number=errno.EHOSTDOWN
+            )
         if self._criu.has_lost_first(pid):
             # The later steps would treat such a process as exited.
             raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
@@ -238,7 +240,11 @@ class Departures:
             for pid in processes.pids[1:]:
                 phases = self._locator.transit_of(pid)
                 if phases & ~Transit.LEAVING or (phases and pid not in departure.pids):
-                    raise Changed(f"its descendant {pid} is being migrated", number=errno.EALREADY)
+                    raise Changed(
+                        f"its descendant {pid} is being migrated",
+                        hint=Remedy.WAIT,
+                        number=errno.EALREADY,
+                    )
                 try:
                     self._criu.check_right(pid, request.caller)
                 except CannotMove as error:

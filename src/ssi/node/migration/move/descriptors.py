@@ -42,6 +42,7 @@ from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle.body import Body, BodyPhase
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.local.jobcontrol import list_people
+from ssi.node.process.local.remedies import Remedy
 from ssi.node.process.table.bodies import FD_MASK
 from ssi.node.process.table.location import Locator
 
@@ -134,7 +135,7 @@ class Files:
             owner = {"ghost": ""}
         if not owner and any(lock.fd == fd for lock in list_locks(pid)):
             reason = f"the process holds a lock on {one.path}, which other processes also have open"
-            raise CannotMove(reason, number=errno.EBUSY)
+            raise CannotMove(reason, hint=Remedy.MOVE_TREE, number=errno.EBUSY)
         return {**owner, "opened": one}
 
     async def _describe_handle(self, pid: int, move: Sorting, fd: int, found: Sorted) -> Message:

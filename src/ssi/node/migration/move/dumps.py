@@ -115,7 +115,7 @@ class Dump(Progress):
         if self.stage < DumpStage.DUMPED:
             # A starting CRIU has a child that sleeps for ever if CRIU is killed just then.
             await asyncio.to_thread(self._criu.end_takers, self.directory.name)
-            raise self.refusal or CannotMove(criu.read_errors(self.directory))
+            raise self.refusal or criu.read_failure(self.directory)
         if self.failure:
             raise CannotMove(f"its memory cannot be sent: {os.strerror(self.failure)}")
 

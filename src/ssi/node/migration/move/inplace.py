@@ -24,6 +24,7 @@ from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import BodyPhase, on_drop
 from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
 from ssi.node.process.lifecycle.table import Cell
+from ssi.node.process.local.remedies import Remedy
 from ssi.node.process.table.location import Locator
 from ssi.node.userland.launcher import STAYS
 
@@ -118,7 +119,7 @@ class InPlaceRestores:
             elif arrival.given_up:
                 # The parent must see the process die.
                 watched.kill()
-            raise criu.CannotMove(f"the process {refusal}: {error}") from error
+            raise criu.CannotMove.after(f"the process {refusal}", error) from error
         finally:
             predecessor.called.set()
             watched.close()
@@ -127,7 +128,8 @@ class InPlaceRestores:
         """Raise CannotMove unless the ghost can become the arriving process."""
         if ghost.kind == GhostKind.GHOST and ghost.id != arrival.spec.ghost:
             raise criu.CannotMove(
-                f"PID {arrival.pid} is in use by another process on the target node"
+                f"PID {arrival.pid} is in use by another process on the target node",
+                hint=Remedy.OTHER_NODE,
             )
         try:
             lost = self._criu.find_lost(ghost.pid)
@@ -193,7 +195,10 @@ class InPlaceRestores:
                 f"its process group {group} cannot be created on the target node: {error}"
             ) from error
         if parent_proxy is None:
-            raise criu.CannotMove(f"other processes of its session are on node{self._locator.node}")
+            raise criu.CannotMove(
+                f"other processes of its session are on node{self._locator.node}",
+                hint=Remedy.OTHER_NODE,
+            )
         client = parent_proxies.client_of(pid)
         arrival.first.body = body = self._bodies.expect_for_parent_proxy(
             arrival.first.make_body(self._bodies), parent_proxy
@@ -226,7 +231,7 @@ class InPlaceRestores:
                 again := parent_proxies.get(parent_proxy.now.id)
             ):
                 await parent_proxies.wait_for(lambda: again.now.is_settled)
-            raise criu.CannotMove(f"the process cannot be restored: {error}") from error
+            raise criu.CannotMove.after("the process cannot be restored", error) from error
         finally:
             watched.close()
 

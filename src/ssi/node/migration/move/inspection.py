@@ -22,6 +22,7 @@ from ssi.node.migration.tree import shape
 from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.lifecycle.body import on_freeze
 from ssi.node.process.lifecycle.transit import Transit
+from ssi.node.process.local.remedies import Remedy
 from ssi.node.process.relatives.children import Relatives
 
 EXECUTES_S = 0.5
@@ -33,6 +34,7 @@ def check_accepted(waiting: int) -> None:
     if waiting:
         raise CannotMove(
             f"the process has {waiting} pending connections that it has not accepted",
+            hint=Remedy.WAIT,
             number=errno.EAGAIN,
         )
 
@@ -119,9 +121,11 @@ class Inspection:
         first, kernel = departure.first, self._kernel
         # From now on the parent's arrival waits for this migration (Arrivals._wait_children).
         if first.body and self._locator.transit_of(kernel.parent_of(first.pid)) & Transit.RESTORING:
-            raise Changed("its parent is already being migrated", number=errno.EALREADY)
-        for reason in shape.find_absent(processes, self._locator):
-            raise Changed(reason, number=errno.EBUSY)
+            raise Changed(
+                "its parent is already being migrated", hint=Remedy.WAIT, number=errno.EALREADY
+            )
+        for absent in shape.find_absent(processes, self._locator):
+            raise Changed(absent.reason, hint=absent.remedy, number=errno.EBUSY)
         for body in departure.returning:
             if body.now.known_as != body.now.pid:
                 reason = (

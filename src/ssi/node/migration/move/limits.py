@@ -15,6 +15,7 @@ from ssi.node.base.smallfiles import read_text
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.images import CriuImage
 from ssi.node.migration.criu.rewrite import list_threads
+from ssi.node.process.local.remedies import Remedy
 
 _MAPPINGS = 14
 """A field of CRIU's images/mm.proto."""
@@ -25,7 +26,9 @@ SPARE_THREADS, SPARE_MAPPINGS = 10, 100
 def _check_limit(name: str, needed: int) -> None:
     if needed > int(read_text(f"/proc/sys/{name.replace('.', '/')}")):
         raise CannotMove(
-            f"{name} on the target node is too low: the process needs {needed}", number=errno.EAGAIN
+            f"{name} on the target node is too low: the process needs {needed}",
+            hint=Remedy.RAISE_LIMIT,
+            number=errno.EAGAIN,
         )
 
 
@@ -41,7 +44,9 @@ def check_room(pids: Collection[int], directory: Path) -> None:
     for thread in threads:
         if thread not in pids and not is_ending(thread):
             raise CannotMove(
-                f"the ID of its thread {thread} is in use on the target node", number=errno.EEXIST
+                f"the ID of its thread {thread} is in use on the target node",
+                hint=Remedy.OTHER_NODE,
+                number=errno.EEXIST,
             )
     check_threads(len(threads))
     for pid in pids:

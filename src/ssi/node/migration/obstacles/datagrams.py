@@ -25,13 +25,14 @@ from ssi.node.base.smallfiles import is_readable, read_record
 from ssi.node.objects.unix.peers import ask_unix
 from ssi.node.process.files.device import duplicated_socket
 from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.local.remedies import Obstacle, Remedy
 
 _SO_SNDBUFFORCE = 32
 _SO_PEEK_OFF = 42
 _SIZE_ONLY = socket.MSG_PEEK | socket.MSG_TRUNC | socket.MSG_DONTWAIT
 
 
-def find_obstacles(pid: int, processes: ProcessSet, *, is_frozen: bool) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet, *, is_frozen: bool) -> Iterator[Obstacle]:
     """Yield each socket of a process that may have an empty message; raises OSError."""
     fds = {inode: fd for inode, (holder, fd) in processes.sockets.items() if holder == pid}
     for inode, fd in fds.items():
@@ -40,14 +41,20 @@ def find_obstacles(pid: int, processes: ProcessSet, *, is_frozen: bool) -> Itera
             continue
         own = ask_unix(inode)
         if own.name and own.kind == socket.SOCK_DGRAM and _is_readable(pid, fd):
-            yield f"descriptor {fd} is the Unix socket {own.name}, which has unread datagrams"
+            yield Obstacle(
+                f"descriptor {fd} is the Unix socket {own.name}, which has unread datagrams",
+                Remedy.WAIT,
+            )
         if own.peer not in processes.sockets:
             continue
         other, theirs = peer = processes.sockets[own.peer]
         is_shown = "empty_message" in read_record(f"/proc/{other}/fdinfo/{theirs}")
         if is_shown or (is_frozen and _has_sent_empty(pid, fd, peer)):
             whose = "" if other == pid else f" of process {other}"
-            yield f"descriptor {theirs}{whose} is a Unix socket with an unread empty message"
+            yield Obstacle(
+                f"descriptor {theirs}{whose} is a Unix socket with an unread empty message",
+                Remedy.WAIT,
+            )
 
 
 def _has_sent_empty(pid: int, fd: int, peer: tuple[int, int]) -> bool:

@@ -44,7 +44,6 @@ from ssi.node.migration.obstacles import (
     threads,
     unsupported,
 )
-from ssi.node.migration.obstacles.remedies import add_remedy, name_node
 from ssi.node.migration.tree import servers, shape, syslog, terminals
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.devfs.inodes import DIRECTORY
@@ -59,6 +58,7 @@ from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.local.confinement import Usual, find_confinements, find_usual
 from ssi.node.process.local.jobcontrol import parent_of
 from ssi.node.process.local.pins import BY_ONNODE, find_pin
+from ssi.node.process.local.remedies import Obstacle, Remedy
 from ssi.node.process.local.signals import may_send
 from ssi.node.process.table.inquiries import Inquiry, Reply
 from ssi.node.process.table.location import Locator
@@ -128,9 +128,13 @@ class Obstacles:
         frozen them.
         """
         pid = processes.first
+
+        def render(obstacle: Obstacle) -> str:
+            return str(obstacle) if to_leave else obstacle.reason
+
         if absent := list(shape.find_absent(processes, self._locator)):
-            return [self._complete(one, to_leave=to_leave) for one in absent[:MOST]]
-        reasons: dict[int, list[str]] = {}
+            return [render(one) for one in absent[:MOST]]
+        reasons: dict[int, list[Obstacle]] = {}
         to_inspect = []
         for member in processes.pids:
             with _unless_ended(member, processes):
@@ -147,49 +151,48 @@ class Obstacles:
 
         await _run_unless_blocked(inspect_all)
         found = [
-            one if member == pid else f"its descendant {member}: {one}"
+            render(one if member == pid else one.after(f"its descendant {member}:"))
             for member, its in reasons.items()
-            for one in (self._complete(reason, to_leave=to_leave) for reason in its)
+            for one in its
         ]
         if len(found) > MOST:
             found[MOST:] = [f"and {len(found) - MOST} more reasons"]
         return found
 
-    def _complete(self, reason: str, *, to_leave: bool) -> str:
-        named = name_node(reason, self._locator.node)
-        return add_remedy(named) if to_leave else named
-
-    def _find_pins(self, pid: int) -> Iterator[str]:
+    def _find_pins(self, pid: int) -> Iterator[Obstacle]:
         body = self._locator.bodies.find(pid)
         if command := BY_ONNODE if body and body.now.pinned else find_pin(pid):
-            yield f"the process is pinned by `{command}` (use `migrate --unpin`)"
-        if obstacle := marks.find_obstacle(pid):
-            yield obstacle
+            yield Obstacle(f"the process is pinned by `{command}` (use `migrate --unpin`)")
+        if reason := marks.find_obstacle(pid, f"node{self._locator.node}"):
+            yield Obstacle(reason)
         if body is None and pid >= RANGE and (lost := find_lost(pid)):
-            yield f"the process has dropped {lost}, so it could not return to its home node"
+            yield Obstacle(
+                f"the process has dropped {lost}, so it could not return to its home node"
+            )
 
     def _inspect(
         self, pid: int, processes: ProcessSet, usual: Usual, *, to_leave: bool
-    ) -> list[str]:
+    ) -> list[Obstacle]:
+        node = self._locator.node
         if pid < RANGE or has_flag(pid, _PF_KTHREAD):
-            return [
-                f"the process is a kernel thread or a system process of node{self._locator.node}"
-            ]
+            return [Obstacle(f"the process is a kernel thread or a system process of node{node}")]
         if not to_leave:
-            return list_obstacles(pid, usual, processes=processes, to_leave=False)
-        return list_obstacles(pid, usual, self._find_ties, processes=processes)
+            return list_obstacles(pid, node, usual, processes=processes, to_leave=False)
+        return list_obstacles(pid, node, usual, self._find_ties, processes=processes)
 
-    def _find_ties(self, pid: int, processes: ProcessSet) -> list[str]:
+    def _find_ties(self, pid: int, processes: ProcessSet) -> list[Obstacle]:
         found = list(self._connections.find_obstacles(pid, processes))
         for fd, target in () if features.FIFOS else list_open(pid):
             if target.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo():
-                found.append(
-                    f"descriptor {fd} is a FIFO, and this kernel lacks the feature 'fifos'"
-                )
+                reason = f"descriptor {fd} is a FIFO, and this kernel lacks the feature 'fifos'"
+                found.append(Obstacle(reason))
         if self._locator.bodies.find(pid):
             # A parent keeps a child proxy, which exits only with the process.
             found += (
-                f"process {other} has a pidfd that could report the migration as an exit"
+                Obstacle(
+                    f"process {other} has a pidfd that could report the migration as an exit",
+                    Remedy.AWAIT_PIDFD,
+                )
                 for other in find_watchers(pid, processes)
                 if other != parent_of(pid) and not _is_pager(other)
             )
@@ -263,18 +266,19 @@ def find_lost(pid: int) -> str:
 
 def list_obstacles(
     pid: int,
+    node: int,
     usual: Usual,
-    find_more: Callable[[int, ProcessSet], Iterable[str]] = lambda *_: (),
+    find_more: Callable[[int, ProcessSet], Iterable[Obstacle]] = lambda *_: (),
     *,
     processes: ProcessSet | None = None,
     to_leave: bool = True,
-) -> list[str]:
-    """Return why local process `pid` cannot migrate; raises ProcessLookupError."""
+) -> list[Obstacle]:
+    """Return why process `pid` cannot leave this node, `node`; raises ProcessLookupError."""
     processes, change = processes or ProcessSet(pid), None
-    found: list[str] = []
+    found: list[Obstacle] = []
     for left in reversed(range(MAX_INSPECTIONS)):
         found, change = [], None
-        for find in _list_finders(pid, usual, processes, find_more, to_leave=to_leave):
+        for find in _list_finders(pid, node, usual, processes, find_more, to_leave=to_leave):
             try:
                 found += find()
             except OSError as error:
@@ -290,25 +294,26 @@ def list_obstacles(
             raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from change
     # A busy server may close a connection during each pass. The check after the freeze decides.
     if change and usual.tracer:
-        found.append(f"the process cannot be inspected: {change}")
+        found.append(Obstacle(f"the process cannot be inspected: {change}"))
     return list(dict.fromkeys(found))
 
 
 def _list_finders(
     pid: int,
+    node: int,
     usual: Usual,
     processes: ProcessSet,
-    find_more: Callable[[int, ProcessSet], Iterable[str]],
+    find_more: Callable[[int, ProcessSet], Iterable[Obstacle]],
     *,
     to_leave: bool,
-) -> Iterator[Callable[[], Iterable[str]]]:
-    """Yield the checks of one pass. Each returns reasons, or raises OSError."""
-    yield partial(find_confinements, pid, usual)
+) -> Iterator[Callable[[], Iterable[Obstacle]]]:
+    """Yield the checks of one pass. Each returns obstacles, or raises OSError."""
+    yield partial(_find_confinements, pid, usual)
     yield partial(_find_states, pid, usual)
     if _has_usual_paths(pid, usual):
-        yield partial(_find_directory, pid, processes, to_leave=to_leave)
-        yield partial(_find_descriptors, pid, processes, to_leave=to_leave)
-        yield partial(_find_mappings, pid, processes)
+        yield partial(_find_directory, pid, node, processes, to_leave=to_leave)
+        yield partial(_find_descriptors, pid, node, processes, to_leave=to_leave)
+        yield partial(_find_mappings, pid, node, processes)
         yield partial(links.find_obstacles, pid, processes)
     yield partial(unsupported.find_obstacles, pid, processes)
     yield partial(sharing.find_obstacles, pid, processes)
@@ -317,8 +322,12 @@ def _list_finders(
         yield partial(shape.find_obstacles, pid, processes)
     if processes.scope.has_shared_objects:
         yield partial(terminals.find_obstacles, pid, processes)
-        yield partial(servers.find_obstacles, pid, processes)
+        yield partial(servers.find_obstacles, pid, node, processes)
     yield partial(find_more, pid, processes)
+
+
+def _find_confinements(pid: int, usual: Usual) -> Iterator[Obstacle]:
+    return (Obstacle(reason, Remedy.LEAVE_SANDBOX) for reason in find_confinements(pid, usual))
 
 
 def _has_usual_paths(pid: int, usual: Usual) -> bool:
@@ -337,17 +346,22 @@ def _root_of(pid: int) -> str:
     return os.readlink(f"/proc/{pid}/root")
 
 
-def _find_directory(pid: int, processes: ProcessSet, *, to_leave: bool) -> Iterator[str]:
+def _find_directory(
+    pid: int, node: int, processes: ProcessSet, *, to_leave: bool
+) -> Iterator[Obstacle]:
     directory = Path(f"/proc/{pid}/cwd")
     if kernelfiles.parse(name := os.readlink(directory)):
         if not kernelfiles.can_reopen(pid, "cwd", processes, to_leave=to_leave):
-            yield f"its working directory is local to this node: {name}"
+            yield Obstacle(
+                f"its working directory is local to node{node}: {name}", Remedy.AWAIT_CHDIR
+            )
         return
     status = directory.stat()
     if _moves_along(directory, status):
         return
     if not os.path.ismount(f"{directory}/.") or not _is_mounted_everywhere(pid, name):
-        yield f"its working directory is {_describe_own(directory, status)}"
+        what = _describe_own(directory, node, status)
+        yield Obstacle(f"its working directory is {what}", Remedy.AWAIT_CHDIR)
 
 
 def _is_mounted_everywhere(pid: int, path: str) -> bool:
@@ -389,35 +403,35 @@ def _is_unlinked(status: os.stat_result) -> bool:
     return stat.S_ISREG(status.st_mode) and not status.st_nlink
 
 
-def _describe_own(link: Path, status: os.stat_result) -> str:
+def _describe_own(link: Path, node: int, status: os.stat_result) -> str:
     path = os.readlink(link)
     if path.endswith(DELETED) and _is_nameless(status) and status.st_dev == SYSROOT.stat().st_dev:
         return f"a directory that another node has renamed: {path.removesuffix(DELETED)}"
-    return f"local to this node: {path}"
+    return f"local to node{node}: {path}"
 
 
-def _find_states(pid: int, usual: Usual) -> Iterator[str]:
+def _find_states(pid: int, usual: Usual) -> Iterator[Obstacle]:
     fields = read_status(pid)
     if fields["State"][0] in "ZX":
         raise ProcessLookupError(errno.ESRCH, f"process {pid} has ended")
     if (tracer := int(fields["TracerPid"][0])) not in {0, usual.tracer}:
-        yield f"the process is being traced by process {tracer}"
+        yield Obstacle(f"the process is being traced by process {tracer}", Remedy.DETACH_DEBUGGER)
     if join_masks(fields, "SigPnd", "ShdPnd") >> (signal.SIGTRAP - 1) & 1:
-        yield "the process has a pending SIGTRAP"
+        yield Obstacle("the process has a pending SIGTRAP")
     yield from semaphores.find_obstacles(pid)
     yield from _find_pause(pid)
     # An unpatched kernel does not report this (image/kernel/patches/proc-tracing.patch).
     if fields.get("Tracing") != ["0"]:
         for traced in _find_traced(pid):
-            yield f"the process is tracing process {traced}"
+            yield Obstacle(f"the process is tracing process {traced}", Remedy.DETACH_DEBUGGER)
     with Path(f"/proc/{pid}/exe").open("rb") as program:
         if program.read(len(_ELF_32)) == _ELF_32:
-            yield "the process is a 32-bit program"
+            yield Obstacle("the process is a 32-bit program")
 
 
-def _find_pause(pid: int) -> Iterator[str]:
+def _find_pause(pid: int) -> Iterator[Obstacle]:
     if Path(cgroups.path_of(pid)).name == cgroups.PAUSED:
-        yield "`ssi fault pause` has frozen the process"
+        yield Obstacle("`ssi fault pause` has frozen the process", Remedy.RESUME)
 
 
 def _find_traced(pid: int) -> Iterator[int]:
@@ -428,18 +442,22 @@ def _find_traced(pid: int) -> Iterator[int]:
                 yield other
 
 
-def _find_descriptors(pid: int, processes: ProcessSet, *, to_leave: bool) -> Iterator[str]:
+def _find_descriptors(
+    pid: int, node: int, processes: ProcessSet, *, to_leave: bool
+) -> Iterator[Obstacle]:
     targets, own = dict(processes.opened[pid]), processes.sockets
     ends: dict[int, UnixSocketInfo] = {}
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
             if kernelfiles.parse(target):
                 if not kernelfiles.can_reopen(pid, f"fd/{fd}", processes, to_leave=to_leave):
-                    yield f"descriptor {fd} is local to this node: {target}"
+                    yield Obstacle(
+                        f"descriptor {fd} is local to node{node}: {target}", Remedy.AWAIT_CLOSE
+                    )
             elif what := _describe(
-                Path(f"/proc/{pid}/fd/{fd}"), target, processes, to_leave=to_leave
+                Path(f"/proc/{pid}/fd/{fd}"), target, node, processes, to_leave=to_leave
             ):
-                yield f"descriptor {fd} is {what}"
+                yield what.after(f"descriptor {fd} is")
             elif to_leave and target.startswith("socket:"):
                 ends[fd] = ask_unix(_number(target))
     connected = {
@@ -457,13 +475,13 @@ def _number(target: str) -> int:
 
 def _find_in_pairs(
     pid: int, ends: Mapping[int, UnixSocketInfo], processes: ProcessSet
-) -> Iterator[str]:
+) -> Iterator[Obstacle]:
     """Yield the reasons why these ends of socket pairs, given by descriptor, cannot migrate."""
     for fd, others in processes.find_sharers(pid, ends).items():
         # The socket's data would go to the moved process, even if another process waits to read.
         if users := sorted({other for other, _ in others}):
             more = f" and {len(users) - 1} more also have" if len(users) > 1 else " also has"
-            yield (
+            yield Obstacle(
                 f"descriptor {fd} is a Unix socket that process {users[0]}{more} open (try "
                 "`--tree` on a common ancestor)"
             )
@@ -471,22 +489,34 @@ def _find_in_pairs(
         if not end.is_half(processes.sockets):
             continue
         if not _SENT_NONE.search(read_record(f"/proc/{pid}/fdinfo/{fd}")):
-            yield (
+            yield Obstacle(
                 f"descriptor {fd} is a Unix socket with descriptors in transit that have not been "
-                "received yet"
+                "received yet",
+                Remedy.WAIT,
             )
         with duplicated_socket(pid, fd) as one:
             has_credentials = one.getsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED)
         if has_credentials:
-            yield f"descriptor {fd} is a Unix socket that receives credentials (SO_PASSCRED)"
+            yield Obstacle(
+                f"descriptor {fd} is a Unix socket that receives credentials (SO_PASSCRED)",
+                Remedy.MOVE_TREE,
+            )
 
 
-def _describe(path: Path, target: str, processes: ProcessSet, *, to_leave: bool) -> str:
+def _describe(
+    path: Path, target: str, node: int, processes: ProcessSet, *, to_leave: bool
+) -> Obstacle | None:
     if target.startswith("socket:"):
         return sockets.find_obstacle(path, _number(target), processes, to_leave=to_leave)
     if target.startswith(("anon_inode:", "pidfd:")):
         kind = target.removeprefix("anon_inode:").strip("[]").partition(":")[0]
-        return "" if kind in KNOWN else f"of an unsupported type: {kind}"
+        what = "" if kind in KNOWN else f"of an unsupported type: {kind}"
+    else:
+        what = _describe_file(path, target, node, processes)
+    return Obstacle(what, Remedy.AWAIT_CLOSE) if what else None
+
+
+def _describe_file(path: Path, target: str, node: int, processes: ProcessSet) -> str:
     is_recreated = processes.scope.has_shared_objects and target in terminals.MASTERS
     # Skip ssid's own files: a process that reads its own cantmove has that file open, and would
     # read nothing.
@@ -498,7 +528,7 @@ def _describe(path: Path, target: str, processes: ProcessSet, *, to_leave: bool)
         return _describe_device(target, status)
     if _moves_along(path, status) or stat.S_ISFIFO(status.st_mode):
         return ""
-    return _describe_own(path, status)
+    return _describe_own(path, node, status)
 
 
 def _describe_device(target: str, status: os.stat_result) -> str:
@@ -508,7 +538,7 @@ def _describe_device(target: str, status: os.stat_result) -> str:
     return "" if DEVICES.fullmatch(target) else f"the device {target}"
 
 
-def _find_mappings(pid: int, processes: ProcessSet) -> Iterator[str]:
+def _find_mappings(pid: int, node: int, processes: ProcessSet) -> Iterator[Obstacle]:
     seen = set()
     for line in os.fsdecode(processes.read_maps(pid)).splitlines():
         found = _LINE.fullmatch(line)
@@ -516,11 +546,12 @@ def _find_mappings(pid: int, processes: ProcessSet) -> Iterator[str]:
             continue
         seen.add(path := found[2])
         if _SYSV.match(path):
-            yield "the process has System V shared memory attached"
+            yield Obstacle("the process has System V shared memory attached", Remedy.AWAIT_DETACH)
         elif _is_mapped_from_root(found[1], path):
             processes.on_root.add((found[1], path))
         elif not path.startswith(("/dev/zero", "/memfd:")):
-            yield f"the process has mapped a file that is local to this node: {path}"
+            reason = f"the process has mapped a file that is local to node{node}: {path}"
+            yield Obstacle(reason, Remedy.AWAIT_UNMAP)
 
 
 def _is_mapped_from_root(device: str, path: str) -> bool:

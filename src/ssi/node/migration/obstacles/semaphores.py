@@ -12,6 +12,7 @@ from ssi.node.base.libc import LIBC
 from ssi.node.base.smallfiles import read_text
 from ssi.node.objects.ipc.undoers import DIRECTORY as UNDOERS
 from ssi.node.process.files.descriptors import compare
+from ssi.node.process.local.remedies import Obstacle, Remedy
 
 TABLE = Path("/proc/sysvipc/sem")
 MOST = 32000
@@ -22,12 +23,17 @@ _INIT = 1
 _GETUNDO = 21  # image/kernel/patches/sem-undo-sums.patch
 
 
-def find_obstacles(pid: int) -> Iterator[str]:
+def find_obstacles(pid: int) -> Iterator[Obstacle]:
     """Yield a reason if a local process has pending semaphore adjustments."""
     if (UNDOERS / str(pid)).exists():
-        yield "the process has pending adjustments (SEM_UNDO) of semaphores on another node"
+        yield Obstacle(
+            "the process has pending adjustments (SEM_UNDO) of semaphores on another node",
+            Remedy.AWAIT_SEMAPHORES,
+        )
     elif _has_list(pid) and any(_owes(pid, *one) for one in _list_sets()):
-        yield "the process has pending semaphore adjustments (SEM_UNDO)"
+        yield Obstacle(
+            "the process has pending semaphore adjustments (SEM_UNDO)", Remedy.AWAIT_SEMAPHORES
+        )
 
 
 def _has_list(pid: int) -> bool:

@@ -22,6 +22,7 @@ from ssi.node.base.surviving import surviving
 from ssi.node.process.files.descriptors import KCMP_FILE, OpenFiles, compare, list_open, list_others
 from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.local.jobcontrol import parent_of
+from ssi.node.process.local.remedies import Obstacle
 
 SETTLE_S = 0.1
 """A child has all of its parent's objects until it has run another program."""
@@ -47,7 +48,7 @@ _TABLES = {
 }
 
 
-def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[Obstacle]:
     """Yield each object that local process `pid` shares, and the other processes."""
     first = {other for _, other in _inspect(pid, processes)}
     if not first:
@@ -62,12 +63,14 @@ def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
         more = f" and {len(others) - 1} more" if len(others) > 1 else ""
         who = f"process {min(others)}{more}"
         if words.startswith("descriptor"):
-            yield (
+            yield Obstacle(
                 f"{words} that {who} also {'have' if more else 'has'} open (try `--tree` on a "
                 "common ancestor)"
             )
         else:
-            yield f"the process shares {words} with {who} (try `--tree` on a common ancestor)"
+            yield Obstacle(
+                f"the process shares {words} with {who} (try `--tree` on a common ancestor)"
+            )
 
 
 def _is_stranger(other: int, pid: int) -> bool:

@@ -18,6 +18,7 @@ from ssi.node.objects.unix.bound import TCP_LISTEN
 from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix, find_clients
 from ssi.node.process.files.descriptors import list_open
 from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.local.remedies import Obstacle, Remedy
 
 NETWORK = Path("/proc/net")
 """The tables of ssid's network namespace, which the user environment shares."""
@@ -25,20 +26,23 @@ NETWORK = Path("/proc/net")
 _TABLES = {"TCP": "tcp", "TCPv6": "tcp6", "UDP": "udp", "UDPv6": "udp6"}
 
 
-def find_obstacle(path: Path, inode: int, processes: ProcessSet, *, to_leave: bool) -> str:
-    """Return why the socket with `inode` at `path` cannot migrate, or "".
+def find_obstacle(
+    path: Path, inode: int, processes: ProcessSet, *, to_leave: bool
+) -> Obstacle | None:
+    """Return why the socket with `inode` at `path` cannot migrate, if it cannot.
 
     `to_leave` is false for a checkpoint. Raises OSError.
     """
     protocol = os.getxattr(path, "system.sockprotoname").rstrip(b"\0").decode()
     if protocol in _TABLES:
         # ssi.node.objects.connections checks these sockets for a migration.
-        return "" if to_leave else _describe_inet(protocol, inode)
+        what = "" if to_leave else _describe_inet(protocol, inode)
+        return Obstacle(what) if what else None
     if protocol.startswith("UNIX"):
         return _describe_unix(inode, processes, to_leave=to_leave) or _describe_file(
             inode, processes
         )
-    return f"a {protocol.lower()} socket"
+    return Obstacle(f"a {protocol.lower()} socket", Remedy.AWAIT_CLOSE)
 
 
 def _describe_inet(protocol: str, inode: int) -> str:
@@ -56,56 +60,55 @@ def _describe_inet(protocol: str, inode: int) -> str:
     return ""  # neither bound nor connected
 
 
-def _describe_unix(inode: int, processes: ProcessSet, *, to_leave: bool) -> str:
+def _describe_unix(inode: int, processes: ProcessSet, *, to_leave: bool) -> Obstacle | None:
     socket_, own = ask_unix(inode), processes.sockets
     if socket_.state == TCP_LISTEN:
-        return (
-            "" if processes.scope.has_shared_objects else "a listening Unix socket (try `--tree`)"
-        )
+        is_recreated = processes.scope.has_shared_objects
+        return None if is_recreated else Obstacle("a listening Unix socket (try `--tree`)")
     is_server = socket_.name and socket_.kind == socket.SOCK_DGRAM
     if to_leave and is_server and (clients := find_clients(inode) - set(own)):
-        return f"the Unix socket {socket_.name}, to which {name_owner(clients)} is connected"
+        what = f"the Unix socket {socket_.name}, to which {name_owner(clients)} is connected"
+        return Obstacle(what, Remedy.DISCONNECT)
     if not socket_.is_half(own) or syslog.is_client(inode, processes):
-        return ""
+        return None
     return _describe_half(socket_, processes, to_leave=to_leave)
 
 
-def _describe_file(inode: int, processes: ProcessSet) -> str:
+def _describe_file(inode: int, processes: ProcessSet) -> Obstacle | None:
     """Except in a tree, CRIU recreates a socket's file as root, wherever its name then points."""
     name = "" if processes.scope.has_shared_objects else ask_unix(inode).name
     if not name or name.startswith("@"):
-        return ""
+        return None
     process = read_caller(processes.first)
     if any(process.uids):
-        return (
+        return Obstacle(
             f"a Unix socket bound to the file {name}, and the process does not run as root (try "
             "`--tree`)"
         )
     if not process.has(Capability.DAC_OVERRIDE):
-        return (
+        return Obstacle(
             f"a Unix socket bound to the file {name}, and the process lacks CAP_DAC_OVERRIDE (try "
             "`--tree`)"
         )
-    return ""
+    return None
 
 
-def _describe_half(socket_: UnixSocketInfo, processes: ProcessSet, *, to_leave: bool) -> str:
+def _describe_half(
+    socket_: UnixSocketInfo, processes: ProcessSet, *, to_leave: bool
+) -> Obstacle | None:
     name = socket_.name or ask_unix(socket_.peer).name
     if processes.scope.has_descendants and socket_.peer and (name or not to_leave):
         what = f"the Unix socket {name}" if name else "a Unix socket"
-        return f"{what}, connected to {name_owner([socket_.peer])}"
+        return Obstacle(f"{what}, connected to {name_owner([socket_.peer])}", Remedy.DISCONNECT)
     if not to_leave:
         # If the other end is gone, only the way in which the socket reports that is lost.
-        return (
-            "a Unix socket connected to another process (try `--tree` on a common ancestor)"
-            if socket_.peer or socket_.unread
-            else ""
-        )
+        what = "a Unix socket connected to another process (try `--tree` on a common ancestor)"
+        return Obstacle(what) if socket_.peer or socket_.unread else None
     if name:
-        return (
+        return Obstacle(
             f"a Unix socket connected through the name {name} (try `--tree` on a common ancestor)"
         )
-    return ""
+    return None
 
 
 def name_owner(inodes: Collection[int]) -> str:

@@ -9,6 +9,7 @@ import os
 from ssi.node.base.processes import state_of
 from ssi.node.base.smallfiles import read_record
 from ssi.node.base.waiting import wait_until
+from ssi.node.process.local.remedies import Obstacle, Remedy
 
 LOST_FIRST = "its main thread has exited while other threads still run"
 VFORKS = frozenset({56, 58, 435})
@@ -17,12 +18,14 @@ TIMEOUT_S = 1.0
 """A program that starts another one by posix_spawn waits for less."""
 
 
-async def find_obstacles(pid: int) -> list[str]:
+async def find_obstacles(pid: int) -> list[Obstacle]:
     """Return why the threads of local process `pid` cannot migrate."""
     if has_lost_first(pid):
-        return [LOST_FIRST]
+        return [Obstacle(LOST_FIRST)]
     if not await wait_until(lambda: not _waits_in_vfork(pid), timeout_s=TIMEOUT_S):
-        return ["the process is waiting for a child that it created with vfork"]
+        return [
+            Obstacle("the process is waiting for a child that it created with vfork", Remedy.WAIT)
+        ]
     return []
 
 

@@ -22,6 +22,7 @@ from ssi.node.migration.obstacles import socketoptions
 from ssi.node.process.files.descriptors import OpenFiles, compare, flags_of
 from ssi.node.process.files.device import duplicated
 from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.local.remedies import Obstacle, Remedy
 from ssi.node.userland.root import SYSROOT
 from ssi.node.userland.rootfiles import open_handle
 
@@ -42,7 +43,7 @@ _END = re.compile(r"^[0-9a-f]+-([0-9a-f]+) ", re.MULTILINE)
 _KERNELS = 1 << 47
 
 
-def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[Obstacle]:
     """Yield each unsupported state of a local process; raises FileNotFoundError."""
     targets = dict(processes.opened[pid])
     ordered = OpenFiles(pid, targets)
@@ -53,14 +54,16 @@ def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
             elif target == _EPOLL:
                 yield from _find_in_epoll(pid, fd, ordered)
             elif target.startswith("socket:") and (what := _describe_socket(pid, fd)):
-                yield f"descriptor {fd} is {what}"
+                yield Obstacle(f"descriptor {fd} is {what}")
             elif target.startswith("pipe:") and flags_of(pid, fd) & os.O_DIRECT:
-                yield f"descriptor {fd} is a pipe in packet mode (O_DIRECT)"
+                yield Obstacle(f"descriptor {fd} is a pipe in packet mode (O_DIRECT)")
             elif target.startswith("/") and _is_path_of_stream(pid, fd):
-                yield f"descriptor {fd} is a FIFO or a socket file that was opened with O_PATH"
+                yield Obstacle(
+                    f"descriptor {fd} is a FIFO or a socket file that was opened with O_PATH"
+                )
     yield from _find_in_flight(pid, targets, processes)
     if _has_guarded_pages(pid, processes):
-        yield "the process has guard pages (MADV_GUARD_INSTALL)"
+        yield Obstacle("the process has guard pages (MADV_GUARD_INSTALL)")
 
 
 def _is_path_of_stream(pid: int, fd: int) -> bool:
@@ -73,17 +76,20 @@ def _read_info(pid: int, fd: int) -> str:
     return read_text(f"/proc/{pid}/fdinfo/{fd}")
 
 
-def _find_in_watch(pid: int, fd: int) -> Iterator[str]:
+def _find_in_watch(pid: int, fd: int) -> Iterator[Obstacle]:
     if has_unread(pid, fd):
-        yield f"descriptor {fd} has unread inotify events"
+        yield Obstacle(f"descriptor {fd} has unread inotify events", Remedy.WAIT)
     if not SYSROOT.exists():
         return
     root = SYSROOT.stat().st_dev
     for device, kind, handle in _WATCHED.findall(_read_info(pid, fd)):
         if divmod(int(device, 16), 1 << _MINOR_BITS) != (os.major(root), os.minor(root)):
-            yield f"descriptor {fd} watches a file outside the root file system (inotify)"
+            yield Obstacle(
+                f"descriptor {fd} watches a file outside the root file system (inotify)",
+                Remedy.AWAIT_UNWATCH,
+            )
         elif handle and (what := _describe_watched(int(kind, 16), bytes.fromhex(handle))):
-            yield f"descriptor {fd} watches {what} (inotify)"
+            yield Obstacle(f"descriptor {fd} watches {what} (inotify)", Remedy.AWAIT_UNWATCH)
 
 
 def has_unread(pid: int, fd: int) -> bool:
@@ -110,7 +116,7 @@ def _describe_socket(pid: int, fd: int) -> str:
     return socketoptions.describe(pid, fd, protocol.rstrip(b"\0").decode())
 
 
-def _find_in_epoll(pid: int, fd: int, ordered: OpenFiles) -> Iterator[str]:
+def _find_in_epoll(pid: int, fd: int, ordered: OpenFiles) -> Iterator[Obstacle]:
     seen: collections.Counter[str] = collections.Counter()
     for polled in _POLLED.findall(_read_info(pid, fd)):
         slot = struct.pack("=3I", fd, int(polled), seen[polled])
@@ -118,13 +124,15 @@ def _find_in_epoll(pid: int, fd: int, ordered: OpenFiles) -> Iterator[str]:
         compared = functools.partial(compare, pid, pid, _KCMP_EPOLL_TFD, second=slot)
         # The polled file still has its descriptor number, or has another number by now.
         if compared(int(polled)) != 0 and ordered.find(compared) is None:
-            yield (
+            yield Obstacle(
                 f"descriptor {fd} (epoll) watches the closed descriptor {polled}, whose file "
                 "another process still has open"
             )
 
 
-def _find_in_flight(pid: int, targets: Mapping[int, str], processes: ProcessSet) -> Iterator[str]:
+def _find_in_flight(
+    pid: int, targets: Mapping[int, str], processes: ProcessSet
+) -> Iterator[Obstacle]:
     """Yield a reason for each pipe with an end that is in transit in a socket."""
     sockets = [fd for fd, target in targets.items() if target.startswith("socket:")]
     if not any(_IN_FLIGHT.search(_read_info(pid, fd)) for fd in sockets):
@@ -136,9 +144,10 @@ def _find_in_flight(pid: int, targets: Mapping[int, str], processes: ProcessSet)
     alone = [fd for found in ends.values() if len(found) == 1 for fd in found.values()]
     for fd, others in processes.find_sharers(pid, alone).items():
         if not others:
-            yield (
+            yield Obstacle(
                 f"descriptor {fd} is a pipe whose other end was sent through a socket and has not "
-                "been received yet"
+                "been received yet",
+                Remedy.WAIT,
             )
 
 

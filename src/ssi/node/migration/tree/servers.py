@@ -25,6 +25,7 @@ from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix
 from ssi.node.process.files.descriptors import is_on_root
 from ssi.node.process.files.device import duplicated, duplicated_socket
 from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.local.remedies import Obstacle, Remedy
 from ssi.node.userland.rootfiles import identify, open_below
 
 _SIOCUNIXFILE = 0x89E0
@@ -73,29 +74,31 @@ def _has_name(link: str, name: str, pid: int) -> bool:
     return False
 
 
-def _describe(pid: int, fd: int, one: UnixSocketInfo) -> str:
+def _describe(pid: int, fd: int, node: int, one: UnixSocketInfo) -> Obstacle | None:
     if one.name.startswith("@"):
-        return "whose abstract name exists only on this node" if one.state == TCP_LISTEN else ""
+        reason = f"whose abstract name exists only on node{node}"
+        return Obstacle(reason) if one.state == TCP_LISTEN else None
     if one.kind == socket.SOCK_DGRAM:
-        return "which would lose the datagrams that are sent during the migration"
+        return Obstacle("which would lose the datagrams that are sent during the migration")
     if not features.REBIND:
-        return "and this kernel lacks the feature 'rebind'"
+        return Obstacle("and this kernel lacks the feature 'rebind'")
     if one.state == TCP_LISTEN and one.unread:
-        return "with a connection that has not been accepted yet"
+        return Obstacle("with a connection that has not been accepted yet", Remedy.WAIT)
     with _linking_file(pid, fd) as link:
         is_there = is_on_root(os.readlink(link), Path(link).stat())
         is_there = is_there and _has_name(link, one.name, pid)
-    return "" if is_there else "whose file has been removed or renamed, or is local to this node"
+    reason = f"whose file has been removed or renamed, or is local to node{node}"
+    return None if is_there else Obstacle(reason)
 
 
-def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
+def find_obstacles(pid: int, node: int, processes: ProcessSet) -> Iterator[Obstacle]:
     """Yield the reasons why one member's bound sockets cannot migrate; raises OSError."""
     for _, fd, one in _list_bound(pid, processes):
         what = f"descriptor {fd} is the Unix socket {one.name}"
         if sharers := processes.find_sharers(pid, [fd])[fd]:
-            yield f"{what}, which process {sharers[0][0]} also has open"
-        elif reason := _describe(pid, fd, one):
-            yield f"{what}, {reason}"
+            yield Obstacle(f"{what}, which process {sharers[0][0]} also has open", Remedy.MOVE_TREE)
+        elif obstacle := _describe(pid, fd, node, one):
+            yield obstacle.after(f"{what},")
 
 
 def read_all(processes: ProcessSet) -> Iterator[Server]:

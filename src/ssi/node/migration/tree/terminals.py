@@ -24,6 +24,7 @@ from ssi.node.migration.tree import queues
 from ssi.node.process.files.descriptors import is_same
 from ssi.node.process.files.device import duplicated
 from ssi.node.process.files.processset import Holders, ProcessSet
+from ssi.node.process.local.remedies import Obstacle, Remedy
 
 MASTERS = ("/dev/ptmx", "/dev/pts/ptmx")
 
@@ -83,7 +84,7 @@ def list_slaves(name: str, master: int, processes: ProcessSet) -> Holders:
     return found
 
 
-def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
+def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[Obstacle]:
     """Yield the terminals that the tree shares with outsiders, for its first process."""
     for name, (holder, *_) in list_masters(processes).items() if pid == processes.first else ():
         masters = (one for path in MASTERS for one in processes.outside.get(path, ()))
@@ -94,17 +95,18 @@ def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[str]:
         with duplicated(*holder) as master:
             session = _find_session(master)
             if others:
-                yield (
+                yield Obstacle(
                     f"process {others[0][0]}, outside the process tree, also has the terminal "
-                    f"{name} open"
+                    f"{name} open",
+                    Remedy.MOVE_TREE,
                 )
             elif session and session not in processes.pids:
-                yield (
+                yield Obstacle(
                     f"the terminal {name} controls the session of process {session}, outside the "
                     "process tree"
                 )
             elif not list_slaves(name, master, processes) and not is_readable(master):
-                yield f"no process has opened the process tree's terminal {name} yet"
+                yield Obstacle(f"no process has opened the process tree's terminal {name} yet")
 
 
 def open_slave(master: int, flags: int = os.O_RDWR | os.O_NONBLOCK) -> int:

@@ -50,6 +50,7 @@ from ssi.node.objects.connections.packets import Packets
 from ssi.node.objects.connections.routing import HELD, HERE, LOST, mark_of, node_of
 from ssi.node.objects.connections.rules import Map, name_port
 from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.local.remedies import Obstacle, Remedy
 
 logger = logging.getLogger(__name__)
 
@@ -130,17 +131,17 @@ class Connections:
 
     # -- the sockets of a process ----------------------------------------------------------------
 
-    def find_obstacles(self, pid: int, processes: ProcessSet) -> Iterator[str]:
+    def find_obstacles(self, pid: int, processes: ProcessSet) -> Iterator[Obstacle]:
         """Yield the reasons why a process's sockets prevent its migration; raises OSError."""
         its = sockets.list_of(pid)
         for fd, one in its.items():
             if what := self._describe_obstacle(one):
-                yield f"descriptor {fd} is {what}"
+                yield what.after(f"descriptor {fd} is")
         for fd, others in processes.find_sharers(pid, its).items():
             if users := sorted({other for other, _ in others}):
                 name = its[fd].protocol.upper()
                 more = f" and {len(users) - 1} more also have" if len(users) > 1 else " also has"
-                yield (
+                yield Obstacle(
                     f"descriptor {fd} is a {name} socket that process {users[0]}{more} open (try "
                     "`--tree` on a common ancestor)"
                 )
@@ -156,21 +157,23 @@ class Connections:
     def _is_shared(self, address: str) -> bool:
         return self._cluster.state.addresses.has(address)
 
-    def _describe_obstacle(self, one: sockets.Socket) -> str:
+    def _describe_obstacle(self, one: sockets.Socket) -> Obstacle | None:
         name, own = one.protocol.upper(), f"{one.own}, an address of node{self._node}"
         if one.listens:
             everywhere = {"0.0.0.0", "::", *(LOOPBACKS if features.LOCALHOST else ())}
             if one.own in everywhere or self._is_shared(one.own):
-                return ""
+                return None
             verb = "that listens on" if one.protocol is Protocol.TCP else "on"
-            return f"a {name} socket {verb} port {one.own_port} of {own}"
+            return Obstacle(f"a {name} socket {verb} port {one.own_port} of {own}", Remedy.REBIND)
         if not one.other_port:
-            return ""
+            return None
         if is_ipv6(one.other) and ipaddress.ip_address(one.other).is_link_local:
-            return f"a {name} socket connected to {one.other}, a link-local address"
+            return Obstacle(
+                f"a {name} socket connected to {one.other}, a link-local address", Remedy.DISCONNECT
+            )
         if self._find_home(one.own) is None:
-            return f"a {name} socket connected from {own}"
-        return ""
+            return Obstacle(f"a {name} socket connected from {own}", Remedy.DISCONNECT)
+        return None
 
     def _find_home(self, address: str) -> int | None:
         """Return the node that receives an address's packets: 0 for any node, None if unknown."""

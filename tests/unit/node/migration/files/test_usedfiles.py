@@ -11,6 +11,7 @@ from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import links
 from ssi.node.migration.files.usedfiles import UsedFiles
 from ssi.node.process.files.processset import ProcessSet
+from ssi.node.process.local.remedies import Obstacle, Remedy
 from support.children import standing
 from support.rights import needs
 
@@ -29,6 +30,7 @@ def test_a_file_that_has_another_name(tmp_path: Path) -> None:
         away.mkdir()
         second.rename(away / "second")
         words = f"its open file {first} now has a name only in another directory"
-        assert list(links.find_obstacles(process.pid, ProcessSet(process.pid))) == [words]
+        found = links.find_obstacles(process.pid, ProcessSet(process.pid))
+        assert list(found) == [Obstacle(words, Remedy.AWAIT_CLOSE)]
         with pytest.raises(CannotMove, match=words):
             UsedFiles.read(process.pid)

@@ -21,6 +21,7 @@ from ssi.node.migration.obstacles.obstacles import check_right, list_obstacles
 from ssi.node.process.files import descriptors
 from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.local.confinement import NAMESPACES, Usual
+from ssi.node.process.local.remedies import Remedy
 from ssi.testing import wait_until
 from support.rights import needs
 
@@ -71,9 +72,13 @@ def test_locks(tmp_path: Path) -> None:
     assert look(lease) == [f"the process holds a lock on {tmp_path}/file, a lease"]
 
 
+def list_reasons(pid: int, *arguments, **options) -> list[str]:
+    return [one.reason for one in list_obstacles(pid, 2, *arguments, **options)]
+
+
 def look(code: str) -> list[str]:
     with running(code) as process:
-        return list_obstacles(process.pid, usual())
+        return list_reasons(process.pid, usual())
 
 
 def test_a_plain_process_can_move() -> None:
@@ -105,8 +110,8 @@ def test_what_comes_along_is_no_obstacle() -> None:
         ),
         ("a = os.pidfd_open(os.getpid())", "descriptor 3 is of an unsupported type: pidfd"),
         ("a = os.open('/dev/ptmx', os.O_RDWR)", "descriptor 3 is the device /dev(/pts)?/ptmx"),
-        ("a = open('/proc/self/auxv')", r"descriptor 3 is local to this node: /proc/\d+/auxv"),
-        ("os.chdir('/proc/self/fd')", r"its working directory is local to this node: /proc/\d+/fd"),
+        ("a = open('/proc/self/auxv')", r"descriptor 3 is local to node2: /proc/\d+/auxv"),
+        ("os.chdir('/proc/self/fd')", r"its working directory is local to node2: /proc/\d+/fd"),
         (
             "ctypes.CDLL(None).prctl(38, 1, 0, 0, 0)\n"
             "class F(ctypes.Structure):\n"
@@ -126,6 +131,21 @@ def test_an_obstacle_has_a_name(code: str, words: str, monkeypatch: pytest.Monke
     monkeypatch.setattr(descriptors, "SYSROOT", Path("/nowhere" if "/proc/self" in code else "/"))
     found = look(code)
     assert any(re.fullmatch(words, line) for line in found), found
+
+
+@pytest.mark.parametrize(
+    ("code", "remedy"),
+    [
+        ("a = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)", Remedy.AWAIT_CLOSE),
+        ("a = os.open('/dev/ptmx', os.O_RDWR)", Remedy.AWAIT_CLOSE),
+        ("os.chdir('/proc/self/fd')", Remedy.AWAIT_CHDIR),
+        ("assert ctypes.CDLL(None).ptrace(0, 0, 0, 0) == 0", Remedy.DETACH_DEBUGGER),
+        ("a = os.pipe2(os.O_DIRECT)", None),
+    ],
+)
+def test_an_obstacle_has_its_remedy(code: str, remedy: Remedy | None) -> None:
+    with running(code) as process:
+        assert {one.remedy for one in list_obstacles(process.pid, 2, usual())} == {remedy}
 
 
 def sleeps(pid: int) -> bool:
@@ -185,8 +205,8 @@ def test_a_pair_with_another_process(
     with running(code) as process:
         child = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
         wait_until(lambda: sleeps(child), "the child has done its part")
-        found = list_obstacles(process.pid, usual())
-        saved = list_obstacles(process.pid, usual(), to_leave=False)
+        found = list_reasons(process.pid, usual())
+        saved = list_reasons(process.pid, usual(), to_leave=False)
         os.kill(child, signal.SIGKILL)
         assert found == [word.format(child=child, parent=process.pid) for word in words]
         if "if not os.fork(): a.close()" in code and "_UNIX" not in code:
@@ -261,7 +281,7 @@ def test_one_reason_for_all_processes_that_share(monkeypatch: pytest.MonkeyPatch
         listed = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text()
         children = sorted(map(int, listed.split()))
         monkeypatch.setattr(descriptors, "origin_of", lambda pid: int(pid in children))
-        found = list_obstacles(process.pid, usual())
+        found = list_reasons(process.pid, usual())
         os.killpg(process.pid, signal.SIGKILL)
     assert found == [
         f"descriptor 3 is an eventfd that process {children[0]} and 2 more also have open"
@@ -276,12 +296,10 @@ def check_shared(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None
         child = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
         monkeypatch.setattr(descriptors, "origin_of", lambda pid: int(pid == child))
         wait_until(lambda: sleeps(child), "the child has done its part")
-        assert list_obstacles(process.pid, usual()) == (
-            [words.format(child=child)] if words else []
-        )
+        assert list_reasons(process.pid, usual()) == ([words.format(child=child)] if words else [])
         os.kill(child, signal.SIGKILL)
         wait_until(lambda: state_of(child) == "Z", "the child has ended")
-        assert list_obstacles(process.pid, usual()) == []
+        assert list_reasons(process.pid, usual()) == []
 
 
 def state_of(pid: int) -> str:
@@ -317,9 +335,9 @@ def test_who_has_ended_has_none() -> None:
     with subprocess.Popen(["true"]) as process:
         os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
         with pytest.raises(ProcessLookupError):
-            list_obstacles(process.pid, usual())
+            list_reasons(process.pid, usual())
     with pytest.raises(ProcessLookupError):
-        list_obstacles(process.pid, usual())
+        list_reasons(process.pid, usual())
 
 
 def test_only_the_owner_may() -> None:
@@ -341,7 +359,7 @@ def reuse():
 threading.Thread(target=reuse, daemon=True).start()"""
     with running(code) as process:
         for _ in range(20):
-            found = list_obstacles(process.pid, usual())
+            found = list_reasons(process.pid, usual())
             assert all(one.startswith("descriptor ") for one in found), found
 
 
@@ -350,9 +368,9 @@ def test_files_that_change_at_each_look_are_left_to_the_frozen_look() -> None:
         return [os.readlink(f"/proc/{pid}/fd/999")]
 
     with running("") as process:
-        assert list_obstacles(process.pid, usual(), read_closed) == []
+        assert list_reasons(process.pid, usual(), read_closed) == []
         frozen = Usual(usual().namespaces, usual().filters, tracer=1)
-        [reason] = list_obstacles(process.pid, frozen, read_closed)
+        [reason] = list_reasons(process.pid, frozen, read_closed)
     assert reason.startswith("the process cannot be inspected: ")
     assert "/fd/999" in reason
 
@@ -362,6 +380,6 @@ def test_a_lasting_obstacle_is_named_although_files_change_at_each_look() -> Non
         return [os.readlink(f"/proc/{pid}/fd/999")]
 
     with running("import os; os.chdir('/proc/self/fd')") as process:
-        lasting = list_obstacles(process.pid, usual())
+        lasting = list_reasons(process.pid, usual())
         assert lasting
-        assert list_obstacles(process.pid, usual(), read_closed) == lasting
+        assert list_reasons(process.pid, usual(), read_closed) == lasting

@@ -17,7 +17,7 @@ pytestmark = needs("kcmp", "pidfd_getfd")
 
 
 def find() -> list[str]:
-    return list(unsupported.find_obstacles(os.getpid(), ProcessSet(os.getpid())))
+    return [one.reason for one in unsupported.find_obstacles(os.getpid(), ProcessSet(os.getpid()))]
 
 
 def test_news_of_watched_files(tmp_path: Path) -> None:
