@@ -11,8 +11,10 @@ import contextlib
 import email.utils
 import hashlib
 import http.server
+import io
 import ssl
 import subprocess
+import tarfile
 import threading
 import time
 import urllib.parse
@@ -59,22 +61,66 @@ def make_package(archive, name, compression="xz", **fields):
     return f"{control}{place}SHA256: {hashlib.sha256(data).hexdigest()}\n\n"
 
 
-def make_archive(archive, packages):
-    """Make the suite trixie of `packages`, and sign it with a new key, which goes to key.asc."""
-    suite = archive / "dists/trixie"
-    (suite / "main/binary-amd64").mkdir(parents=True)
-    index = "".join(make_package(archive, name, **one) for name, one in packages.items()).encode()
-    (suite / "main/binary-amd64/Packages").write_bytes(index)
-    release = (
-        f"Suite: trixie\nDate: {email.utils.formatdate(1e9, usegmt=True)}\nSHA256:\n"
-        f" {hashlib.sha256(index).hexdigest()} {len(index)} main/binary-amd64/Packages\n"
+def _write_tar(path, top, files):
+    with tarfile.open(path, "w:xz") as tar:
+        for name, text in files.items():
+            member = tarfile.TarInfo(f"{top}/{name}")
+            member.size = len(text.encode())
+            tar.addfile(member, io.BytesIO(text.encode()))
+
+
+def _list_sums(paths, top, algorithm="sha256"):
+    return "".join(
+        f" {hashlib.new(algorithm, path.read_bytes()).hexdigest()} {path.stat().st_size}"
+        f" {path.relative_to(top)}\n"
+        for path in paths
     )
-    (home := archive / "gnupg").mkdir(mode=0o700)
+
+
+def make_source_package(directory, name, version, files, patches):
+    """Write a source package of upstream's `files` and Debian's `patches`; return its .dsc file."""
+    directory.mkdir(parents=True, exist_ok=True)
+    upstream = directory / f"{name}_{version.rpartition('-')[0]}.orig.tar.xz"
+    debian = directory / f"{name}_{version}.debian.tar.xz"
+    dsc = directory / f"{name}_{version}.dsc"
+    _write_tar(upstream, name, files)
+    _write_tar(debian, "debian/patches", {"series": "\n".join(patches), **patches})
+    sums = _list_sums([upstream, debian], directory, "md5")
+    dsc.write_text(f"Format: 3.0 (quilt)\nSource: {name}\nVersion: {version}\nFiles:\n{sums}")
+    return dsc
+
+
+def _describe_source(dsc):
+    """Return the entry for the index of a source package in the pool."""
+    name, version = dsc.stem.split("_")
+    files = [dsc, *map(dsc.with_name, dsc.read_text().partition("Files:")[2].split()[2::3])]
+    fields = f"Package: {name}\nBinary: {name}\nVersion: {version}\nDirectory: pool\n"
+    return f"{fields}Checksums-Sha256:\n{_list_sums(files, dsc.parent)}\n"
+
+
+def make_archive(archive, packages, sources=(), suite="trixie"):
+    """Make a suite of `packages` and of the .dsc files `sources` in the pool, and sign it.
+
+    The first call for an archive makes a key, which goes to key.asc.
+    """
+    top = archive / "dists" / suite
+    binaries = (make_package(archive, name, **one) for name, one in packages.items())
+    indexes = {
+        top / "main/binary-amd64/Packages": "".join(binaries),
+        top / "main/source/Sources": "".join(map(_describe_source, sources)),
+    }
+    for path, text in indexes.items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+    date = email.utils.formatdate(1e9, usegmt=True)
+    release = f"Suite: {suite}\nDate: {date}\nSHA256:\n{_list_sums(indexes, top)}"
+    (home := archive / "gnupg").mkdir(mode=0o700, exist_ok=True)
     gpg = "gpg", "--homedir", home, "--batch", "--passphrase", ""
     try:
-        _call(*gpg, "--quick-generate-key", "Company", "ed25519", "sign", "never")
-        (archive / "key.asc").write_bytes(_call(*gpg, "--armor", "--export"))
-        (suite / "InRelease").write_bytes(_call(*gpg, "--clearsign", input=release.encode()))
+        if not (archive / "key.asc").exists():
+            _call(*gpg, "--quick-generate-key", "Company", "ed25519", "sign", "never")
+            (archive / "key.asc").write_bytes(_call(*gpg, "--armor", "--export"))
+        (top / "InRelease").write_bytes(_call(*gpg, "--clearsign", input=release.encode()))
     finally:
         _call("gpgconf", "--homedir", home, "--kill", "gpg-agent")
 

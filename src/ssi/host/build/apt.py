@@ -375,8 +375,8 @@ class Apt:
         words = "--download-only", "--only-source", f"{name}={version}"
         self._run("apt-get", "source", *words, cwd=directory)
 
-    def download_newest_source(self, name: str, directory: Path) -> Path:
-        """Return `directory` with only the verified files of the newest source package `name`."""
+    def download_newest_source(self, name: str, directory: Path) -> list[Path]:
+        """Return the verified files of the newest source package `name`, kept in `directory`."""
         words = "source", "--download-only", "--only-source", name
         # apt does not list files that are already in its working directory.
         with tempfile.TemporaryDirectory() as empty:
@@ -384,9 +384,9 @@ class Apt:
             listed = self._run("apt-get", *options, *words, cwd=Path(empty))
         files = {directory / file: sha256 for file, sha256 in _parse_uris(listed)}
         directory.mkdir(parents=True, exist_ok=True)
-        for path in directory.iterdir():
-            if sum_file(path) != files.get(path):
-                path.unlink()
-        if not all(map(Path.exists, files)):
+        missing = [path for path in files if not path.exists() or sum_file(path) != files[path]]
+        for path in missing:
+            path.unlink(missing_ok=True)
+        if missing:
             self._run("apt-get", *words, cwd=directory)
-        return directory
+        return sorted(files)

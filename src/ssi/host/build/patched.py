@@ -87,12 +87,17 @@ def read_program(name: str) -> Program:
 
 
 def download_sources(names: Sequence[str], report: Report) -> list[Path]:
-    """Return for each name a directory of the cache with only the newest source package."""
+    """Return the files of the newest source packages.
+
+    The cache keeps earlier versions, because a rebase of our series starts from one.
+    """
     downloads = make_work_dir(f"downloads/{SUITE}-sources")
     apt = Apt(downloads / "apt", find_mirror(), find_security())
     with locked(f"downloads/{SUITE}-sources", report):
         apt.update(SUITES, report, "deb-src")
-        return [apt.download_newest_source(name, downloads / name) for name in names]
+        return [
+            file for name in names for file in apt.download_newest_source(name, downloads / name)
+        ]
 
 
 def _download_packages(names: Sequence[str], report: Report) -> list[Path]:
@@ -125,9 +130,8 @@ def sources_artifact() -> Artifact:
     def build(work: Path, report: Report) -> Path:
         report.step(f"download the sources of {', '.join(NAMES)}")
         with tarfile.open(work / "sources.tar", "w") as tar:
-            for directory in download_sources(NAMES, report):
-                for file in sorted(directory.iterdir()):
-                    tar.add(file, f"source/{file.name}", filter=_make_uniform)
+            for file in download_sources(NAMES, report):
+                tar.add(file, f"source/{file.name}", filter=_make_uniform)
             for deb in _download_packages(packages, report):
                 tar.add(deb, f"binary/{deb.name}", filter=_make_uniform)
         return work / "sources.tar"
@@ -139,7 +143,16 @@ def sources_artifact() -> Artifact:
 def list_versions(sources: Path) -> list[str]:
     """Return the name and version of each source package in the tar `sources`."""
     with tarfile.open(sources) as tar:
-        return [Path(name).stem.replace("_", " ") for name in tar.getnames() if name[-4:] == ".dsc"]
+        paths = map(Path, tar.getnames())
+    return [path.stem.replace("_", " ") for path in paths if path.suffix == ".dsc"]
+
+
+def copy_sources(sources: Path, target: Path) -> None:
+    """Copy the files of the source packages from the tar `sources` to the directory `target`."""
+    with tarfile.open(sources) as tar:
+        for member in tar:
+            if member.name.startswith("source/") and (file := tar.extractfile(member)):
+                (target / Path(member.name).name).write_bytes(file.read())
 
 
 def _has_key(directory: Path, key: str) -> bool:
@@ -165,7 +178,7 @@ def _unpack_sources(sources: Artifact) -> Path:
     return unpacked
 
 
-def patch_program(program: Program, dsc: Path, tree: Path) -> None:
+def _patch(program: Program, dsc: Path, tree: Path) -> None:
     """Make `tree` the source package `dsc` with Debian's patches, our series and our headers."""
     version = debsource.read_version(dsc)
     if debsource.strip_revision(version) != program.version:
@@ -211,7 +224,7 @@ def _compile(program: Program, sources: Artifact, work: Path, report: Report) ->
     tree, fresh, target = work / "tree", work / "fresh", work / "stripped"
     key = json.dumps([sources.contents(), digest_files(program.scripts, PROGRAMS)])
     remove(fresh)
-    patch_program(program, dsc, fresh)
+    _patch(program, dsc, fresh)
     if _has_key(tree, key):
         tree.with_suffix(".key").unlink()  # an interrupted compiler may leave damaged files
     update_tree(tree, fresh)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Turn the kernel's patches into a git branch, and the branch back into the patches.
+"""Turn a series of patches into a git branch, and the branch back into the patches.
 
-docs/internals/kernel.md describes the work on the branch.
+docs/internals/kernel.md and docs/internals/programs.md describe the work on the branch.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from pathlib import Path
 from ssi.cli.build import building
 from ssi.common.errors import BuildError, SsiError, UsageError
 from ssi.common.wire import Value
+from ssi.host.build import debsource, patched
 from ssi.host.build.command import require_tools
 from ssi.host.build.digest import digest_text
 from ssi.host.build.options import Report
@@ -27,7 +28,8 @@ from ssi.host.build.releases import find_version
 from ssi.host.build.series import read_series
 from ssi.host.build.source import unpack_source
 
-BASE, BRANCH = "linux", "ssi"
+LINUX = "linux"
+BRANCH = "ssi"
 
 DIGEST_KEY = "ssi.patches"
 """The key in git's configuration for the patches' digest when they last matched the branch."""
@@ -51,6 +53,14 @@ NAME = re.compile(r"(upstream/)?\w[\w-]*\.patch")
 
 Files = dict[str, tuple[bool, str]]
 """For each path: whether the file is executable, and its text."""
+
+
+class Project(Value):
+    """Linux or a patched program."""
+
+    name: str
+    """Also the name of the branch that has the sources without our patches."""
+    patches: Path
 
 
 class Entry(Value):
@@ -97,24 +107,24 @@ def git(tree: Path, *arguments: str) -> str:
 
 
 def parse_entries(series: str) -> Iterator[Entry]:
-    """Yield the patches of a series file. A line with only a comment is a heading."""
+    """Yield the patches of a series file. A comment directly above patches is their heading."""
     section = ""
     for line in series.splitlines():
         name, _, comment = (part.strip() for part in line.partition("#"))
         if name:
             yield Entry(name, section, comment)
-        elif comment:
+        else:
             section = comment
 
 
 def render_series(old: str, entries: Iterable[Entry]) -> str:
     """Return a series file that begins with the comments of the first paragraph of `old`."""
     lines = [line for line in old.partition("\n\n")[0].splitlines() if line.startswith("#")]
-    section = ""
+    section = None
     for entry in entries:
-        if entry.section not in {"", section}:
+        if section is None or entry.section not in {"", section}:
             section = entry.section
-            lines += ["", f"# {section}"]
+            lines += ["", f"# {section}"] if section else [""]
         lines.append(f"{entry.name} # {entry.comment}" if entry.comment else entry.name)
     return "\n".join(lines) + "\n"
 
@@ -135,7 +145,7 @@ def list_paths(diff: str) -> set[str]:
     return set(re.findall(r"^(?:--- a|\+\+\+ b|diff --git a)/(\S+)", diff, re.M))
 
 
-def commit_patch(tree: Path, patch: Path, entry: Entry) -> None:
+def commit_patch(tree: Path, patch: Path, entry: Entry, version: str) -> None:
     """Apply a patch as the build does, and commit it with its head as the message."""
     message, _, diff = decode(patch.read_bytes()).partition(END_OF_HEAD)
     if not diff:
@@ -147,43 +157,83 @@ def commit_patch(tree: Path, patch: Path, entry: Entry) -> None:
         message = subject + message[mail.end() :]
         options += [f"--author={author}", f"--date={date}"]
     lines = "".join(f"Patch-{key}: {value}\n" for key, value in trailers.items() if value)
-    apply_patch(patch, tree, read_kernel_version(tree))
+    apply_patch(patch, tree, version)
     git(tree, "update-index", "--add", "--remove", "--", *list_paths(diff))
     git(tree, "commit", "--quiet", *options, f"--message={message}\n\n{lines}")
 
 
-def make_branch(target: Path, patches: Path, source: Path | None, report: Report) -> None:
-    """Make the repository `target`. After an error, nothing of it is left."""
-    if target.exists():
-        raise UsageError(f"{target} exists", hint="give a directory that does not exist")
-    if source and not source.exists():
-        raise UsageError(f"--source {source}: no such file or directory")
+def unpack_linux(source: Path | None, tree: Path, report: Report) -> str:
+    """Make `tree` from `source` or from the tested package; return its name and version."""
     if source and (source / ".git").exists():
         raise UsageError(f"--source {source} is a git repository", hint="give its `git archive`")
     source = source or find_version(read_series().tested[0].version, report)
+    report.step("unpack and commit the sources")
+    unpack_source(source, tree)
+    if (ignore := tree / ".gitignore").exists():
+        # Debian ignores everything, so git and the export would miss a patch's new files.
+        ignore.write_text(ignore.read_text().replace("\n/*\n", "\n"))
+    return f"Linux {read_kernel_version(tree)}"
+
+
+def unpack_project(project: Project, source: Path | None, tree: Path, report: Report) -> str:
+    """Make `tree` the sources to which our patches apply; return their name and version."""
+    if source and not source.exists():
+        raise UsageError(f"--source {source}: no such file or directory")
+    if project.name == LINUX:
+        return unpack_linux(source, tree, report)
+    if not source:
+        files = patched.download_sources([project.name], report)
+        source = next(path for path in files if path.suffix == ".dsc")
+    report.step("unpack and commit the sources")
+    debsource.unpack_source_package(source.absolute(), tree)
+    return f"{project.name} {debsource.read_version(source)}"
+
+
+def make_branch(target: Path, project: Project, source: Path | None, report: Report) -> None:
+    """Make the repository `target`. After an error, nothing of it is left."""
+    if target.exists():
+        raise UsageError(f"{target} exists", hint="give a directory that does not exist")
     target.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
-        report.step("unpack and commit the sources")
-        unpack_source(source, tree := Path(scratch, "tree"))
-        if (ignore := tree / ".gitignore").exists():
-            # Debian ignores everything, so git and the export would miss a patch's new files.
-            ignore.write_text(ignore.read_text().replace("\n/*\n", "\n"))
-        git(tree, "init", f"--initial-branch={BASE}")
+        version = unpack_project(project, source, tree := Path(scratch, "tree"), report)
+        git(tree, "init", f"--initial-branch={project.name}")
         git(tree, "add", "--all", "--force")
-        git(tree, "commit", "--quiet", f"--message=Linux {read_kernel_version(tree)}")
+        git(tree, "commit", "--quiet", f"--message={version}")
         report.step("commit the patches")
         git(tree, "switch", "--create", BRANCH)
-        git(tree, "config", DIGEST_KEY, digest_directory(patches))
-        for entry in parse_entries((patches / "series").read_text()):
-            commit_patch(tree, patches / entry.name, entry)
+        git(tree, "config", DIGEST_KEY, digest_directory(project.patches))
+        for entry in parse_entries((project.patches / "series").read_text()):
+            try:
+                commit_patch(tree, project.patches / entry.name, entry, version)
+            except BuildError as error:
+                hint = "give --source a version to which the patches apply, and then use `update`"
+                raise BuildError(str(error), hint=hint) from error
         tree.rename(target)
 
 
-def check_repository(tree: Path) -> None:
+def update_base(tree: Path, project: Project, source: Path | None, report: Report) -> str:
+    """Commit other sources to the project's branch; return their name and version."""
+    check_repository(tree, project.name)
+    with tempfile.TemporaryDirectory(dir=tree.parent) as scratch:
+        version = unpack_project(project, source, other := Path(scratch, "tree"), report)
+        try:
+            git(tree, "read-tree", "--empty")
+            git(tree, "--work-tree", os.fspath(other), "add", "--all", "--force")
+            contents = git(tree, "write-tree").strip()
+        finally:
+            git(tree, "reset", "--quiet")
+    if contents == git(tree, "rev-parse", f"{project.name}^{{tree}}").strip():
+        raise UsageError(f"{tree} has {version} already", hint="give other sources with --source")
+    commit = git(tree, "commit-tree", "-p", project.name, "-m", version, contents).strip()
+    git(tree, "branch", "--force", project.name, commit)
+    return version
+
+
+def check_repository(tree: Path, base: str) -> None:
     """Raise SsiError unless all work in `tree` is committed on the branch, without merges."""
     if not (tree / ".git").exists():
         raise UsageError(f"{tree} is not a git repository", hint="the command `branch` makes one")
-    for name in BASE, BRANCH:
+    for name in base, BRANCH:
         if not git(tree, "branch", "--list", name):
             raise SsiError(f"{tree} has no branch {name}")
     if git(tree, "branch", "--show-current").strip() != BRANCH:
@@ -193,9 +243,9 @@ def check_repository(tree: Path) -> None:
         )
     if changes := git(tree, "status", "--porcelain", "--untracked-files=normal").rstrip():
         raise SsiError(f"{tree} has uncommitted changes:\n{changes}", hint="commit or stash them")
-    is_behind = bool(git(tree, "rev-list", f"{BRANCH}..{BASE}"))
-    if is_behind or git(tree, "rev-list", "--merges", f"{BASE}..{BRANCH}"):
-        raise SsiError(f"{BRANCH} is not a linear history on {BASE}", hint=f"git rebase {BASE}")
+    is_behind = bool(git(tree, "rev-list", f"{BRANCH}..{base}"))
+    if is_behind or git(tree, "rev-list", "--merges", f"{base}..{BRANCH}"):
+        raise SsiError(f"{BRANCH} is not a linear history on {base}", hint=f"git rebase {base}")
 
 
 def parse_trailers(message: str, label: str) -> dict[str, str]:
@@ -250,7 +300,7 @@ def try_patch(text: str, before: Files, fuzz: int) -> Files | None:
             write_file(tree / name, content)
             (tree / name).chmod(0o755 if is_executable else 0o644)
         try:
-            apply_patch(patch, tree, BASE, fuzz)
+            apply_patch(patch, tree, "its parent", fuzz)
         except BuildError:
             return None
         after = {}
@@ -264,7 +314,7 @@ def render_patch(tree: Path, commit: Commit, old: str, fuzz: int) -> str:
     """Return a patch from which the build makes exactly `commit`.
 
     The diff of the `old` patch stays if it does that. So a change does not renumber the hunks of
-    all later patches, and context that was chosen to fit other versions of Linux survives.
+    all later patches, and context that was chosen to fit other versions survives.
     """
     compare = "diff-tree", "-r", "--no-commit-id", commit.id
     paths = set(git(tree, *compare, "--name-only").splitlines())
@@ -287,19 +337,20 @@ def render_patch(tree: Path, commit: Commit, old: str, fuzz: int) -> str:
 
 
 def export_branch(
-    tree: Path, patches: Path, *, force: bool = False, refresh: bool = False
+    tree: Path, project: Project, *, force: bool = False, refresh: bool = False
 ) -> list[str]:
-    """Update `patches` from the branch; return what changed. After an error, nothing is written."""
-    check_repository(tree)
+    """Write the branch's patches; return what changed. After an error, nothing is written."""
+    base, patches = project.name, project.patches
+    check_repository(tree, base)
     known = git(tree, "config", "--default=", "--get", DIGEST_KEY).strip()
     if not force and known != digest_directory(patches):
         raise SsiError(
             f"{patches} has changed since the branch was made or exported",
             hint="cherry-pick your commits onto a new branch, or overwrite it with --force",
         )
-    ids = git(tree, "rev-list", "--reverse", f"{BASE}..{BRANCH}").split()
+    ids = git(tree, "rev-list", "--reverse", f"{base}..{BRANCH}").split()
     if not ids:
-        raise SsiError(f"{BRANCH} has no commits beyond {BASE}")
+        raise SsiError(f"{BRANCH} has no commits beyond {base}")
     commits = [read_commit(tree, one) for one in ids]
     old = read_directory(patches)
     new = {"series": render_series(old["series"], (commit.entry for commit in commits))}
@@ -318,31 +369,45 @@ def export_branch(
 
 
 def make_parser() -> argparse.ArgumentParser:
-    """Return the parser of both commands."""
+    """Return the parser of all commands."""
     parser = argparse.ArgumentParser(description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
     branch = commands.add_parser("branch", help="make a repository with a commit for each patch")
-    branch.add_argument("directory", type=Path, help="a directory that does not exist yet")
-    branch.add_argument("--source", type=Path, help="a package or tarball to use instead")
-    export = commands.add_parser("export", help="write the branch to image/kernel/patches")
-    export.add_argument("directory", type=Path, help="the repository")
+    update = commands.add_parser("update", help="commit another version of the unpatched sources")
+    export = commands.add_parser("export", help="write the branch to the directory of the patches")
+    for command in branch, update, export:
+        command.add_argument("project", choices=(LINUX, *patched.NAMES))
+        command.add_argument("directory", type=Path, help="the repository")
+    for command in branch, update:
+        command.add_argument(
+            "--source", type=Path, help="a package or tarball of Linux, or a program's .dsc file"
+        )
     export.add_argument("--force", action="store_true", help="overwrite patches changed meanwhile")
     export.add_argument("--refresh", action="store_true", help="also rewrite diffs that need fuzz")
     return parser
 
 
+def run_command(args: argparse.Namespace) -> None:
+    """Run one of the commands."""
+    require_tools("git", "patch")
+    name, tree = args.project, args.directory.absolute()
+    project = Project(name, PATCHES if name == LINUX else patched.read_program(name).patches)
+    if args.command == "branch":
+        with building() as report:
+            make_branch(tree, project, args.source, report)
+    elif args.command == "update":
+        with building() as report:
+            version = update_base(tree, project, args.source, report)
+        print(f"the branch {name} has {version}; run `git rebase {name}` in {args.directory}")
+    else:
+        changes = export_branch(tree, project, force=args.force, refresh=args.refresh)
+        print("\n".join(changes) or "the patches agree with the branch")
+
+
 def main() -> None:
     """Run the command, and print an expected error without a traceback."""
-    args = make_parser().parse_args()
-    tree = args.directory.absolute()
     try:
-        require_tools("git", "patch")
-        if args.command == "branch":
-            with building() as report:
-                make_branch(tree, PATCHES, args.source, report)
-        else:
-            changes = export_branch(tree, PATCHES, force=args.force, refresh=args.refresh)
-            print("\n".join(changes) or "the patches agree with the branch")
+        run_command(make_parser().parse_args())
     except SsiError as error:
         sys.exit(f"{error}\nhint: {error.hint}" if error.hint else str(error))
     except OSError as error:

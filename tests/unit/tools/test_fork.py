@@ -12,10 +12,12 @@ import pytest
 
 from ssi.common.errors import SsiError
 from ssi.host.build.options import Report
+from ssi.host.build.patched import NAMES, read_program
 from ssi.host.build.patches import PATCHES
 from ssi.host.paths import TOP
+from support.company import make_source_package
 
-SPEC = importlib.util.spec_from_file_location("kernel_fork", TOP / "tools/kernel_fork.py")
+SPEC = importlib.util.spec_from_file_location("fork", TOP / "tools/fork.py")
 tool = sys.modules[SPEC.name] = importlib.util.module_from_spec(SPEC)
 SPEC.loader.exec_module(tool)
 
@@ -73,6 +75,7 @@ FILES = {"series": SERIES, "upstream/fix.patch": FIX, "fast.patch": FAST}
 class Fork:
     def __init__(self, top):
         self.tree, self.patches = top / "tree", top / "patches"
+        self.project = tool.Project("linux", self.patches)
         for directory, files in (top / "linux", LINUX), (self.patches, FILES):
             for name, text in files.items():
                 tool.write_file(directory / name, text)
@@ -80,7 +83,7 @@ class Fork:
         self.branch(self.tree)
 
     def branch(self, target):
-        tool.make_branch(target, self.patches, self.source, Report())
+        tool.make_branch(target, self.project, self.source, Report())
 
     def git(self, *arguments):
         return tool.git(self.tree, *arguments)
@@ -94,7 +97,7 @@ class Fork:
         self.git("commit", "--allow-empty", f"--message=fs: more\n\nWhy.\n\n{trailers}")
 
     def export(self, **options):
-        return tool.export_branch(self.tree, self.patches, **options)
+        return tool.export_branch(self.tree, self.project, **options)
 
     def check_refusal(self, words):
         before = tool.read_directory(self.patches), self.git("status", "--porcelain=2", "--branch")
@@ -115,8 +118,9 @@ def test_a_round_trip_changes_nothing(fork):
     assert tool.read_directory(fork.patches) == FILES
 
 
-def test_our_files_have_the_form_of_an_export():
-    files = tool.read_directory(PATCHES)
+@pytest.mark.parametrize("name", ["linux", *NAMES])
+def test_our_files_have_the_form_of_an_export(name):
+    files = tool.read_directory(PATCHES if name == "linux" else read_program(name).patches)
     series = files.pop("series")
     assert tool.render_series(series, tool.parse_entries(series)) == series
     assert not [name for name, text in files.items() if tool.END_OF_HEAD not in text]
@@ -132,7 +136,7 @@ def test_a_new_commit_comes_back_from_its_patch(fork, tmp_path, trailer):
     fork.branch(again := tmp_path / "again")
     assert tool.git(again, "ls-tree", "ssi") == fork.git("ls-tree", "ssi")
     assert (again / "fs/new.c").exists()
-    assert tool.export_branch(again, fork.patches) == []
+    assert tool.export_branch(again, fork.project) == []
 
 
 def test_a_change_leaves_the_later_patches_alone(fork):
@@ -157,6 +161,31 @@ def test_a_new_version_drops_a_fix_and_needs_a_refresh(fork):
     assert fork.export() == ["wrote series", "removed upstream/fix.patch"]
     assert fork.export(refresh=True) == ["wrote fast.patch"]
     assert case.exists()
+
+
+def test_a_program_gets_its_first_patch_and_moves_to_a_new_version(tmp_path):
+    project, tree = tool.Project("daemon", tmp_path / "patches"), tmp_path / "tree"
+    tool.write_file(project.patches / "series", "# The order.\n")
+    files = {"fs/a.c": LINUX["fs/a.c"], "old.c": "old\n"}
+    old = make_source_package(tmp_path, "daemon", "1.0-1", files, {"fix.patch": FIX})
+    tool.make_branch(tree, project, old, Report())
+    tool.write_file(tree / "fs/a.c", (tree / "fs/a.c").read_text().replace("line 15", "fast"))
+    tool.git(tree, "commit", "--all", "--message=be fast\n\nPatch-Name: fast.patch")
+    assert tool.export_branch(tree, project) == ["wrote series", "wrote fast.patch"]
+    with pytest.raises(SsiError, match=r"has daemon 1\.0-1 already"):
+        tool.update_base(tree, project, old, Report())
+
+    files = {"fs/a.c": LINUX["fs/a.c"].replace("line 13", "renamed")}
+    new = make_source_package(tmp_path, "daemon", "2.0-1", files, {"fix.patch": FIX})
+    with pytest.raises(SsiError, match=r"fast\.patch does not apply to .*daemon 2\.0-1"):
+        tool.make_branch(tmp_path / "again", project, new, Report())
+    assert tool.update_base(tree, project, new, Report()) == "daemon 2.0-1"
+    tool.git(tree, "rebase", "daemon")
+    assert not (tree / "old.c").exists()
+    assert tool.export_branch(tree, project) == ["wrote fast.patch"]
+    tool.make_branch(again := tmp_path / "again", project, new, Report())
+    assert {"fixed", "renamed", "fast"} <= {*(again / "fs/a.c").read_text().split()}
+    assert tool.export_branch(again, project) == []
 
 
 @pytest.mark.parametrize("name", ["fs/a.c", "fs/new.c"])
@@ -225,7 +254,7 @@ def test_refuses_a_wrong_directory(fork):
     with pytest.raises(SsiError, match="exists"):
         fork.branch(fork.tree)
     with pytest.raises(SsiError, match="not a git repository"):
-        tool.export_branch(fork.tree / "fs", fork.patches)
+        tool.export_branch(fork.tree / "fs", fork.project)
 
 
 def test_a_patch_that_fails_leaves_no_repository(fork, tmp_path):
