@@ -30,6 +30,7 @@ from ssi.host.build.ext4 import MKE2FS
 from ssi.host.build.kernel import find_source
 from ssi.host.build.mirrors import find_mirror, find_security, parse_stanza
 from ssi.host.build.options import SUITE, BuildOptions, Report
+from ssi.host.build.patched import copy_sources, sources_artifact
 from ssi.host.build.plan import Artifact, ensure, explain_stale, locked, make_work_dir, staged
 from ssi.host.build.shipped import PACKAGE
 from ssi.host.build.supplied import SUMS, SYMBOLS, name_image
@@ -170,6 +171,7 @@ def write_sources(target: Path, report: Report) -> None:
     target.mkdir(exist_ok=True)
     copy_ours(target)
     copy_linux(kernel, target, report)
+    copy_sources(ensure(sources_artifact(), report), target)
     owners = list_owners(userland, list_programs(ramdisk.path, software.path))
     missing = copy_debians(SUITE, owners | list_bundled(report), target, report)
     linked = list_installed([*OF_HOST, MUSL] if find_tool("musl-gcc") else OF_HOST)
