@@ -57,6 +57,8 @@ def test_a_build_asks_only_for_the_programs_that_it_runs(monkeypatch: pytest.Mon
     require_build(PendingBuild(made=frozenset({"root"})))
     with pytest.raises(SsiError, match=r"not installed: gcc$"):
         require_build(PendingBuild(made=frozenset({"software"})))
+    with pytest.raises(SsiError, match=r"not installed: gcc, make, patch, xz-utils$"):
+        require_build(PendingBuild(made=frozenset({"patched"})))
     with pytest.raises(SsiError, match="not installed: gcc, make, flex"):
         require_build(PendingBuild(made=frozenset({"kernel"})))
 

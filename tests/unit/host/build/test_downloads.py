@@ -41,7 +41,8 @@ DEB = "debian/pool/wanted_1_all.deb"
 def made(tmp_path_factory):
     top = tmp_path_factory.mktemp("company")
     company.make_certificates(top)
-    company.make_archive(top / "debian", PACKAGES)
+    source = company.make_source_package(top / "debian/pool", "daemon", "1.0-1", {"a.c": ""}, {})
+    company.make_archive(top / "debian", PACKAGES, [source])
     company.make_archive(top / "other", {})
     return top
 
@@ -119,6 +120,28 @@ def test_a_root_gets_the_base_and_its_dependencies_also_without_a_network(host):
     host.server.failures = 1000
     assert host.download("wanted") == wanted
     assert "using the cached packages" in host.notes
+
+
+def test_a_source_package_is_verified_and_cached(host):
+    def download():
+        sources = apt.Apt(host.cache / "apt", mirrors.find_mirror())
+        sources.update(["trixie"], host.notes, "deb-src")
+        files = sources.download_newest_source("daemon", host.cache / "daemon")
+        return {file.name: file.read_bytes() for file in files}
+
+    served = {path.name: path.read_bytes() for path in host.top.glob("served/*/pool/daemon_*")}
+    assert download() == served
+    (host.cache / "daemon/daemon_1.0-1.dsc").write_text("damaged")
+    assert download() == served
+    host.server.failures = 1000
+    assert download() == served
+
+    host.server.failures = 0
+    name = "daemon_1.0.orig.tar.xz"
+    (host.cache / "daemon" / name).unlink()
+    (host.top / "served/debian/pool" / name).write_bytes(served[name][:-1] + b"?")
+    with pytest.raises(BuildError, match="Hash Sum mismatch"):
+        download()
 
 
 def test_a_package_that_cannot_be_installed_is_named(host):
