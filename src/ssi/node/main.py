@@ -62,7 +62,8 @@ def main() -> int:
     if not restarted:
         start_network(settings)
     corosync_fd = -1 if IS_STANDALONE else os.pidfd_open(start_corosync(settings))
-    raise_priority()
+    if restarted:  # at a boot, the imports must not keep corosync from starting
+        raise_priority()
 
     from ssi.node.base.listening import DIRECTORY, open_listener  # noqa: PLC0415
 
@@ -81,6 +82,7 @@ def main() -> int:
     else:
         from ssi.node.daemon.daemon import run  # noqa: PLC0415
 
+    raise_priority()
     use_one_arena()
     log = set_up_logging(settings.node)
     # Loaded objects stay: the garbage collector need not scan them.
