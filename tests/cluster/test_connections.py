@@ -311,7 +311,7 @@ def test_a_port_that_is_taken(trio: Cluster) -> None:
         talk = ask(trio, 3, node_address(1), 7005)
         refused = trio.try_run(3, "migrate", "2", pid)
         assert refused.status == 1
-        assert "its port 7005 is in use on the target node" in refused.err
+        assert "its port 7005 is in use on the target node (choose another node)" in refused.err
         assert talk.end()[1] == ["node1"]
 
 
