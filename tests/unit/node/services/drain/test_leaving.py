@@ -17,10 +17,10 @@ class Leaving(Drain):
     async def list_work(self):
         return [1, 2, 3, 4]
 
-    async def _save(self, pid, **_):
-        if pid == 3:
+    async def _save(self, processes):
+        if processes.first == 3:
             raise TimeoutError
-        return "it has a device open" if pid == 2 else ""
+        return "it has a device open" if processes.first == 2 else ""
 
 
 def test_the_reasons_are_known_when_the_time_is_over(monkeypatch):
