@@ -30,6 +30,7 @@ from support import children
 from support.local import Serving, SmallCluster, serving
 
 PATIENCE_MS = 1500
+LIBRARY = "usr/lib/libssi.so.1"
 
 
 async def tell(request: LocalRequest, output: Output) -> int:
@@ -83,6 +84,12 @@ async def restart(request: LocalRequest, output: Output) -> int:
     return 7
 
 
+def compile_only(names: set[str], directory: Path, flags: tuple[str, ...]) -> dict[str, Path]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(compiled, "PRODUCTS", [one for one in compiled.PRODUCTS if one.name in names])
+        return compiled.compile_products(directory, flags)
+
+
 class Programs:
     """Compiled for a directory of the test's."""
 
@@ -95,9 +102,16 @@ class Programs:
             f"-DLOCAL_PATIENCE_MS={PATIENCE_MS}",
             *native.WARNINGS,
         )
-        files = compiled.compile_products(top, flags)
+        names = {
+            compiled.COMMAND,
+            compiled.ONNODE,
+            LIBRARY,
+            "usr/bin/checkpoint",
+            "usr/bin/restart",
+        }
+        files = compile_only(names, top, flags)
         self.command = files[compiled.COMMAND]
-        self.library = files["usr/lib/libssi.so.1"]
+        self.library = files[LIBRARY]
         self.ghost = files[compiled.ONNODE]
         for name in ("tell", "onall", "cluster", "clusternode_num", "clusternode_shutdown"):
             (top / name).symlink_to(self.command)
@@ -266,7 +280,7 @@ def test_who_is_not_the_daemon_is_told_nothing(
     tmp_path_factory: pytest.TempPathFactory, running: Serving
 ) -> None:
     flags = (f'-DLOCAL_DIRECTORY="{running.directory}"', f"-DLOCAL_SERVER_UID={os.getuid() + 1}")
-    files = compiled.compile_products(tmp_path_factory.mktemp("other"), flags)
+    files = compile_only({compiled.COMMAND}, tmp_path_factory.mktemp("other"), flags)
     done = subprocess.run(
         [files[compiled.COMMAND], "tell"], capture_output=True, check=False, timeout=10
     )

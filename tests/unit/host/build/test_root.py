@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from ssi.common.errors import BuildError, UsageError
-from ssi.host.build import compiled, installer, overlay, userland
+from ssi.host.build import compiled, installer, native, overlay, userland
 from ssi.host.build import recipe as recipe_module
 from ssi.host.build.artifacts import plan_userland
 from ssi.host.build.base import tools_artifact
@@ -26,7 +26,10 @@ from ssi.host.build.root import software_artifact
 from ssi.host.uml.notify import Notification, NotificationKind
 
 
-def test_overlay_is_the_same_each_time(tmp_path: Path) -> None:
+def test_overlay_is_the_same_each_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        native, "FLAGS", (*native.FLAGS, "-O0")
+    )  # optimising takes most of the time
     recipe = read_recipe(None)
     paths = [tmp_path / "1.tar", tmp_path / "2.tar"]
     tarfile.open(tmp_path / "tools", "w").close()
