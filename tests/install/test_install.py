@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ import pytest
 from ssi.host.paths import TOP
 
 COMMANDS = {"ssi", "ssi-start", "ssi-add", "ssi-rm", "ssi-stop", "ssi-ls"}
+PREFIX = Path("/opt/ssi")
 
 
 def make(target: str, prefix: Path, **variables: str) -> None:
@@ -40,12 +42,23 @@ def list_files(directory: Path) -> set[str]:
 
 
 @pytest.fixture(scope="module")
-def prefix() -> Iterator[Path]:
+def destdir() -> Iterator[Path]:
+    """An installation that was staged and then moved, as a package's is."""
     # Not pytest's own directory: the start of any other pytest closes that to other users.
     with tempfile.TemporaryDirectory(prefix="ssi-") as directory:
         Path(directory).chmod(0o755)
-        make("install", Path(directory, "usr"))
-        yield Path(directory, "usr")
+        (stage := Path(directory, "stage")).mkdir(mode=0o755)
+        make("install", PREFIX, DESTDIR=str(stage))
+        yield stage.rename(stage.with_name("moved"))
+
+
+@pytest.fixture
+def prefix(destdir: Path) -> Path:
+    return destdir / PREFIX.relative_to("/")
+
+
+def test_destdir_stands_before_everything(destdir: Path, prefix: Path) -> None:
+    assert [*destdir.glob("*"), *destdir.glob("*/*")] == [prefix.parent, prefix]
 
 
 def test_commands_are_there_and_run(prefix: Path, tmp_path: Path) -> None:
@@ -99,25 +112,6 @@ def test_all_that_the_program_looks_for_is_there(prefix: Path) -> None:
         assert wanted <= list_files(library / directory)
 
 
-def test_a_second_time_is_no_harm_and_removes_what_is_gone(prefix: Path) -> None:
-    stale = prefix / "lib/ssi/src/ssi/cli/teleport.py"
-    stale.touch()
-    make("install", prefix)
-    assert not stale.exists()
-
-
-def test_destdir_stands_before_everything_and_is_named_nowhere(tmp_path: Path) -> None:
-    stage = tmp_path / "stage"
-    make("install", Path("/opt/ssi"), DESTDIR=str(stage))
-    assert {path.name for path in (stage / "opt/ssi/bin").iterdir()} == COMMANDS
-    assert [path.name for path in stage.iterdir()] == ["opt"]
-    moved = tmp_path / "moved"
-    stage.rename(moved)
-    assert run(moved / "opt/ssi/bin/ssi", "ls", home=tmp_path).returncode == 0
-    make("uninstall", Path("/opt/ssi"), DESTDIR=str(moved))
-    assert list_files(moved) == set()
-
-
 @pytest.mark.skipif(os.getuid() != 0, reason="trying out another user needs root")
 def test_another_user_may_run_it(prefix: Path) -> None:
     done = subprocess.run(
@@ -132,3 +126,18 @@ def test_another_user_may_run_it(prefix: Path) -> None:
         env={"PATH": "/usr/bin:/bin"},
     )
     assert done.returncode == 0, done.stderr
+
+
+def test_a_second_time_removes_what_is_gone_and_uninstall_removes_all(
+    destdir: Path, tmp_path: Path
+) -> None:
+    """Works on a copy, because the other tests need the installation."""
+    copy = shutil.copytree(destdir, tmp_path / "copy", symlinks=True)
+    prefix = copy / PREFIX.relative_to("/")
+    stale = prefix / "lib/ssi/src/ssi/cli/teleport.py"
+    stale.touch()
+    make("install", prefix)
+    assert not stale.exists()
+    assert run(prefix / "bin/ssi", "ls", home=tmp_path).returncode == 0
+    make("uninstall", PREFIX, DESTDIR=str(copy))
+    assert list_files(copy) == set()
