@@ -19,7 +19,9 @@ from ssi.common.errors import ProtocolError, SsiError
 
 scalars = st.none() | st.booleans() | st.integers() | st.floats() | st.text()
 values = st.recursive(
-    scalars, lambda deeper: st.lists(deeper, max_size=4) | st.dictionaries(st.text(), deeper)
+    scalars,
+    lambda deeper: st.lists(deeper, max_size=4) | st.dictionaries(st.text(), deeper, max_size=4),
+    max_leaves=20,
 )
 
 GETTERS: dict[str, tuple[Callable[[Mapping[str, object], str], object], type]] = {
@@ -87,7 +89,7 @@ def test_what_is_no_such_data_class_is_refused(fields: dict[str, object]) -> Non
         wire.get({"all": [fields]}, "all", list[Inner])
 
 
-@given(st.dictionaries(st.text(), values))
+@given(st.dictionaries(st.text(), values, max_size=4))
 def test_a_message_is_one_line(message: dict[str, object]) -> None:
     line = wire.encode(message)
     assert line.index(b"\n") == len(line) - 1
@@ -146,7 +148,7 @@ def test_an_unknown_error_is_an_error() -> None:
         wire.raise_error({"error": "new-kind", "message": "what", "hint": 5})
 
 
-@given(st.dictionaries(st.text(), values))
+@given(st.dictionaries(st.sampled_from(["error", "message", "hint", "other"]), values))
 def test_any_message_is_no_error_or_raises_one_of_ours(message: dict[str, object]) -> None:
     try:
         wire.raise_error(message)
