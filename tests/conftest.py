@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import collections
+import gc
 import signal
 from pathlib import Path
 
@@ -36,6 +37,8 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGQUIT, signal.SIG_DFL)
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:  # nohup; no command inherits a handler
         signal.signal(signal.SIGHUP, lambda *_: None)
+    # With Python's default of 700, the simulations spend a fifth of their time collecting garbage.
+    gc.set_threshold(20_000)
     config.pluginmanager.register(Pauses())
     if (path := config.getoption("results")) and not hasattr(config, "workerinput"):
         config.pluginmanager.register(Recorder(path))

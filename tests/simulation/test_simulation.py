@@ -25,6 +25,7 @@ from ssi.node.process.lifecycle.effects import Do
 from ssi.node.process.table.bodies import Bodies
 from ssi.node.process.table.groups import Groups
 from ssi.node.process.table.recovery import Recovery
+from support.marks import slowly
 
 RUNS = int(os.environ.get("SIMULATION_RUNS", "200"))
 SEED = int(os.environ.get("SIMULATION_SEED", "0"))
@@ -108,8 +109,10 @@ async def growing_tree(world):
 @pytest.mark.parametrize(
     "story", [one_process, parent_and_child, child_of_another_home, growing_tree]
 )
-def test_the_invariants_hold(story):
-    for seed in range(SEED, SEED + RUNS):
+@pytest.mark.parametrize("offset", [0, *slowly(1)])
+def test_the_invariants_hold(story, offset):
+    """`make test` tries every other seed."""
+    for seed in range(SEED + offset, SEED + RUNS, 2):
         simulate(story, seed, bad_luck=BAD_LUCK)
 
 

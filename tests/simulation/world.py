@@ -77,7 +77,7 @@ def simulate(story, seed, *, bad_luck=0.0):
             await world.end()
 
     with (
-        tempfile.TemporaryDirectory() as directory,
+        tempfile.TemporaryDirectory(dir="/dev/shm") as directory,
         Path(os.devnull).open("rb") as null,
         asyncio.Runner(loop_factory=Loop) as runner,
     ):
