@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The timeouts of corosync's ring, and the parsing and forging of its join messages.
 
-The join is not a public interface of corosync (struct memb_join in exec/totemsrp.c). The ramdisk
+The join is not a public interface of corosync (struct memb_join in exec/totemsrp.c). The build
 fixes corosync's version, and tests/cluster/test_silence.py notices a change.
 """
 
@@ -18,7 +18,10 @@ TOKEN_MS = 2000
 TOKEN_EACH_MS = 250
 """The token passes each node, and may wait for a CPU of the host at each."""
 
-PAUSE_PER_PAIR_S = 0.0005
+JOIN_PAUSE_US = 500
+"""corosync repeats a join after this time multiplied by the square of the number of nodes."""
+GATHER_SOCKET = "/run/ssi/joins.sock"
+"""Gets a datagram for each join that a node's corosync sends, or omits because of that pause."""
 
 _JOIN = struct.Struct("<4sxIIIIIQ")
 """The kind; sender and receiver of the packet; sender, two list lengths and ring of the join."""
@@ -44,8 +47,8 @@ def find_joiner(packet: bytes) -> int | None:
 
 
 def find_pause_s(join: bytes) -> float:
-    """Return how long the sender of a join waits before a repetition (native/lib/joins.c)."""
-    return float(_JOIN.unpack_from(join)[4] ** 2 * PAUSE_PER_PAIR_S)
+    """Return how long the sender of a join waits before a repetition."""
+    return float(_JOIN.unpack_from(join)[4] ** 2 * JOIN_PAUSE_US / 1e6)
 
 
 def list_failed(join: bytes) -> list[int]:

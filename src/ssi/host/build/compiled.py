@@ -89,11 +89,8 @@ LAUNCHER = Product("usr/lib/ssi/launcher", _list_c("launcher/*"), STATIC)
 
 IO_PROXY = Product("usr/lib/ssi/porter", _list_c("porter/*"), STATIC)
 
-OF_RAMDISK = (
-    Product("usr/lib/ssi/joins.so", _list_c("lib/joins lib/timeouts"), SHARED),
-    Product("usr/lib/ssi/notifier", _list_c("bin/notifier"), ("-Wl,-z,relro,-z,now",)),
-)
-"""The ramdisk's libraries and programs; the root file system has copies for cluster_mkinitrd."""
+OF_RAMDISK = (Product("usr/lib/ssi/notifier", _list_c("bin/notifier"), ("-Wl,-z,relro,-z,now",)),)
+"""The ramdisk's programs; the root file system has copies for cluster_mkinitrd."""
 
 _TRACER = "criu/client criu/proc criu/traced"
 

@@ -39,7 +39,7 @@ PACKAGES = ("node", "common")
 OURS = "/usr/lib/ssi"
 PATCHED = f"{OURS}/patched"
 """The directory of the programs that `ssi build` compiles from Debian's sources and our patches."""
-COMPILED = ("joins.so", "notifier")
+COMPILED = ("notifier",)
 PROGRAM_DIRECTORIES = "/usr/sbin:/usr/bin"
 LIBRARY_DIRECTORIES = ("usr/lib/*-linux-gnu", "usr/lib64", "usr/lib")
 MERGED = ("bin/", "sbin/", "lib/", "lib64/")

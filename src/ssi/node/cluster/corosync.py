@@ -55,6 +55,11 @@ totem {{
  # Up to so many ms before each join message: eight nodes that meet at once, each answering every
  # other's at once, sent tens of thousands, and some found no ring in a minute.
  send_join: 50
+ # Each announcement of an idle ring wakes all nodes. A new ring announces itself immediately.
+ merge: 2000
+ # These two options come from image/programs/corosync/patches.
+ join_pause: {totem.JOIN_PAUSE_US}
+ gather_socket: {totem.GATHER_SOCKET}
 }}
 system {{
  # Sockets in place of shared memory: 12 MB less a node.
@@ -90,5 +95,4 @@ def start_corosync(settings: Settings) -> int:
     os.makedirs("/var/log/cluster", exist_ok=True)
     drop = "-ipc_lock,-sys_resource"
     argv = ["setpriv", f"--bounding-set={drop}", f"--inh-caps={drop}", "corosync", "-f"]
-    # See native/lib/joins.c.
-    return start_process(argv, {**os.environ, "LD_PRELOAD": "/usr/lib/ssi/joins.so"})
+    return start_process(argv)

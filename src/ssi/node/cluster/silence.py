@@ -2,8 +2,8 @@
 """While corosync waits for a silent node, reports to the arbiter which nodes it still hears.
 
 A corosync that misses the token multicasts a join about ten times a second, and so does each
-corosync that hears a join. No library reports that state, so native/lib/joins.c wakes a thread,
-which then listens to the joins. The supervisor or the fencing daemon decides what to do.
+corosync that hears a join. corosync then wakes a thread (gather-socket.patch), which listens to the
+joins. The supervisor or the fencing daemon decides what to do.
 """
 
 from __future__ import annotations
@@ -19,8 +19,6 @@ from ssi.common.addresses import MULTICAST, node_address
 from ssi.common.silence import LISTEN_S
 from ssi.node.base.smallfiles import is_readable
 
-SENT = Path("/run/ssi/joins.sock")
-"""Gets a datagram for each join that this node sends."""
 SO_RCVBUFFORCE = 33
 BUFFER_BYTES = 4 << 20
 """Each join is charged with a whole frame's buffer, so the default holds only a few joins."""
@@ -88,8 +86,8 @@ def _follow(sent: socket.socket, report: Report) -> None:
 def watch(report: Report) -> None:
     """Call `report` twice a second while corosync looks for a ring; never returns."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sent:
-        SENT.unlink(missing_ok=True)
-        sent.bind(str(SENT))
+        Path(totem.GATHER_SOCKET).unlink(missing_ok=True)
+        sent.bind(totem.GATHER_SOCKET)
         while True:
             sent.recv(1)
             time.sleep(LISTEN_S)  # most rings form sooner
