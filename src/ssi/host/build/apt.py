@@ -381,7 +381,13 @@ class Apt:
         # apt does not list files that are already in its working directory.
         with tempfile.TemporaryDirectory() as empty:
             options = "--print-uris", "-oAcquire::ForceHash=SHA256"
-            listed = self._run("apt-get", *options, *words, cwd=Path(empty))
+            try:
+                listed = self._run("apt-get", *options, *words, cwd=Path(empty))
+            except BuildError as error:
+                raise BuildError(
+                    f"cannot download the source package {name}: {explain_failure(error)}",
+                    hint="set SSI_MIRROR to a mirror that has Debian's source packages",
+                ) from error
         files = {directory / file: sha256 for file, sha256 in _parse_uris(listed)}
         directory.mkdir(parents=True, exist_ok=True)
         missing = [path for path in files if not path.exists() or sum_file(path) != files[path]]

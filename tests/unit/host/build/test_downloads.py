@@ -123,14 +123,16 @@ def test_a_root_gets_the_base_and_its_dependencies_also_without_a_network(host):
 
 
 def test_a_source_package_is_verified_and_cached(host):
-    def download():
+    def download(name="daemon"):
         sources = apt.Apt(host.cache / "apt", mirrors.find_mirror())
         sources.update(["trixie"], host.notes, "deb-src")
-        files = sources.download_newest_source("daemon", host.cache / "daemon")
+        files = sources.download_newest_source(name, host.cache / "daemon")
         return {file.name: file.read_bytes() for file in files}
 
     served = {path.name: path.read_bytes() for path in host.top.glob("served/*/pool/daemon_*")}
     assert download() == served
+    with pytest.raises(BuildError, match="cannot download the source package wanted: Unable"):
+        download("wanted")
     (host.cache / "daemon/daemon_1.0-1.dsc").write_text("damaged")
     assert download() == served
     host.server.failures = 1000
