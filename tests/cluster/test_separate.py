@@ -9,7 +9,6 @@ import pytest
 
 from ssi.host.build import installer
 from ssi.host.cluster.client.access import HostAccess
-from ssi.host.cluster.client.stopping import stop_cluster
 from ssi.host.cluster.disks.maintenance import replay_journals
 from ssi.host.cluster.liveness import is_alive
 from ssi.host.cluster.spec import ClusterPlace
@@ -251,15 +250,6 @@ def test_a_second_cluster_on_the_same_root_leaves_the_first_alone(machines):
         second.snapshot("one")
         second.restore("one")
     assert read_boot(machines.node(1)) == boot
-
-
-@pytest.mark.parametrize("options", [SEPARATE, ()], ids=["standalone", "single image"])
-def test_a_stop_reaches_a_node_whose_ssid_has_not_started(builder, options):
-    with started(builder, 1, *options) as cluster:
-        cluster.node(1).spawn("reboot")
-        wait_until(lambda: [row["state"] for row in cluster.status().values()] == ["booting"])
-        with cluster._calling("stop") as remarks:
-            assert stop_cluster(ClusterPlace(cluster.number), timeout_s=45, remarks=remarks) == []
 
 
 def test_a_root_of_another_version_is_renewed_once_for_all_tests(builder):

@@ -80,7 +80,8 @@ class StandaloneSsid:
 
     def _run(self, restarted):
         node = self.node
-        self.inbox.clear()  # UML drops the input of a line that nobody has open
+        if restarted:  # the input for the first ssid waits until that opens the line
+            self.inbox.clear()
         self.send(messages.Hello(node.number, restarted, node.boot, messages.CHANNEL_VERSION))
         while not self._has_key:
             yield

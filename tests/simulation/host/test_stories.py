@@ -163,7 +163,7 @@ def forget_the_removal_of_a_booting_node(monkeypatch):
     monkeypatch.setattr(life, "on_remove", remove_or_kill)
 
 
-def hide_a_stop_from_a_booting_node(monkeypatch):
+def hide_a_stop_from_a_new_node(monkeypatch):
     hello = reports.on_hello
 
     def hide(state, member, message):
@@ -198,7 +198,7 @@ STANDALONE_FAULTS = {
     reboot_together: "does not reboot",
     forget_a_removal: "nobody asked to boot",
     forget_the_removal_of_a_booting_node: "the removed node.* is lost",
-    hide_a_stop_from_a_booting_node: "a stop kills a healthy node",
+    hide_a_stop_from_a_new_node: "a stop kills a healthy node",
     show_a_restarted_ssid_as_a_boot: "not shown just once",
     show_no_death: "dies without an event",
 }

@@ -40,7 +40,7 @@ def on_hello(state: State, member: Member, hello: Hello) -> None:
         state.emit(WriteLog(f"node{node}: ssid was restarted", logging.WARNING))
         state.journals.on_lost(node)
         _repeat_orders(state, node)
-    if state.is_stopping:
+    if state.is_stopping:  # the stop may have begun while the kernel was being launched
         state.emit(Tell(node, LeaveCluster()))
 
 
