@@ -19,6 +19,12 @@ class StandaloneStory(Story):
         node.stalls_until_s = self.world.now_s + self._draw_s()
         node.is_slow = True
 
+    async def take_snapshot(self, node):
+        """A stop does not wait for a snapshot that has begun earlier."""
+        for one in self.world.list_living():
+            one.is_slow = True
+        await super().take_snapshot(node)
+
     async def power_off(self, node):
         node.going = node.going or "poweroff"
 
@@ -66,12 +72,12 @@ ACTS = {
     Story.give_up: 1,
     Story.restart_ssid: 3,
     Story.pause: 2,
-    Story.take_snapshot: 1,
     Story.add: 5,
     Story.remove: 2,
     Story.replace: 3,
     Story.stop: 1,
     StandaloneStory.stall: 3,
+    StandaloneStory.take_snapshot: 1,
     StandaloneStory.power_off: 2,
     StandaloneStory.power_off_all: 1,
     StandaloneStory.reboot: 5,

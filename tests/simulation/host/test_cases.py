@@ -14,7 +14,7 @@ from ssi.common import wire
 from ssi.common.hostmessages import Fence, FenceRecorded, Log
 from ssi.common.nodes import FEW
 from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
-from ssi.host.cluster.requests import Add, GetStatus, Remove, Start, Stop
+from ssi.host.cluster.requests import Add, GetStatus, Pause, Remove, Start, Stop
 from ssi.host.cluster.supervisor.background import keep_running
 from ssi.host.cluster.supervisor.decisions.fencing import GRACE_TOKENS, RECORD_S
 from ssi.host.cluster.supervisor.decisions.member import Stage
@@ -336,6 +336,14 @@ async def test_a_stop_kills_the_nodes_that_are_late(world):
     world.latest[2].ssid_stalls_until_s = math.inf
     assert (await world.do(Stop())).killed == [2]
     assert not await list_losses(world)
+
+
+@simulated
+async def test_a_pause_cannot_use_up_the_time_of_a_stop(world):
+    await start(world, 2)
+    stopping = world.ask(Stop())
+    assert "shutting down" in str(await world.ask(Pause(paused=True)))
+    assert (await stopping).killed == []
 
 
 # -- deadlines leave a pause out -------------------------------------------------------------------

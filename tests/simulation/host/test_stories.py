@@ -19,6 +19,7 @@ from ssi.common.hostmessages import LeaveCluster
 from ssi.host.cluster.supervisor.decisions import detection, fencing, life, reports, starting
 from ssi.host.cluster.supervisor.decisions.effects import Finish, Tell
 from ssi.host.cluster.supervisor.decisions.exports import Exports
+from ssi.host.cluster.supervisor.decisions.member import Stage
 from ssi.host.cluster.supervisor.decisions.rules import RingRules, StandaloneRules
 from ssi.host.cluster.supervisor.timeline import HostTimeline
 
@@ -149,18 +150,22 @@ def reboot_together(monkeypatch):
     monkeypatch.setattr(StandaloneRules, "advance", wait_for_all)
 
 
-def forget_a_removal(monkeypatch):
-    monkeypatch.setattr(life, "on_remove", life.kill_all)
-
-
-def forget_the_removal_of_a_booting_node(monkeypatch):
+def forget_removals(monkeypatch, is_forgotten):
     remove = life.on_remove
 
     def remove_or_kill(state, members):
-        remove(state, [member for member in members if member.is_leaving])
+        remove(state, [member for member in members if not is_forgotten(member)])
         life.kill_all(state, members)
 
     monkeypatch.setattr(life, "on_remove", remove_or_kill)
+
+
+def forget_the_removal_of_a_leaving_node(monkeypatch):
+    forget_removals(monkeypatch, lambda member: member.is_leaving)
+
+
+def forget_the_removal_of_a_booting_node(monkeypatch):
+    forget_removals(monkeypatch, lambda member: member.stage is Stage.BOOTING)
 
 
 def hide_a_stop_from_a_new_node(monkeypatch):
@@ -196,7 +201,7 @@ STANDALONE_FAULTS = {
     kill_all_at_a_death: "nobody asked to kill",
     end_with_the_last_node: "the cluster ends unasked",
     reboot_together: "does not reboot",
-    forget_a_removal: "nobody asked to boot",
+    forget_the_removal_of_a_leaving_node: "nobody asked to boot",
     forget_the_removal_of_a_booting_node: "the removed node.* is lost",
     hide_a_stop_from_a_new_node: "a stop kills a healthy node",
     show_a_restarted_ssid_as_a_boot: "not shown just once",

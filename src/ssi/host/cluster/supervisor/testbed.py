@@ -269,7 +269,8 @@ class TestBedServer:
         if self._steerer:
             raise Busy(f"the cluster is in use by {self._steerer}")
         state = self._supervisor.state
-        if state.starts or not all(member.is_ready for member in state.members.values()):
+        are_ready = all(member.is_ready for member in state.members.values())
+        if state.starts or state.is_stopping or not are_ready:
             raise Busy("a node is booting or shutting down", hint="try again in a moment")
 
     async def _pause(self, request: Pause, _: Line) -> ControlAnswer:
