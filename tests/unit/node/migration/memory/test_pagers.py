@@ -25,6 +25,7 @@ from ssi.node.migration.memory.pagers import (
     choose_mode,
     find_missing,
 )
+from ssi.node.process.files.processset import ProcessSet, Scope
 from support.children import running
 
 LAZY, PRESENT = 2, 4
@@ -85,7 +86,9 @@ def test_whose_memory_follows(script: str, size: int, *, worth: bool) -> None:
     with running(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout
         assert process.stdout.readline() == b"ready\n"
-        assert (choose_mode(process.pid, whole=False) == TransferMode.LATER) is worth
+        assert (choose_mode(ProcessSet(process.pid), whole=False) == TransferMode.LATER) is worth
+        tree = ProcessSet(process.pid, Scope.TREE)
+        assert choose_mode(tree, whole=False) == TransferMode.BY_CRIU
 
 
 def test_a_mapped_file_may_have_any_name(tmp_path: Path) -> None:
