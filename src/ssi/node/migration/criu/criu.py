@@ -117,7 +117,7 @@ class Changed(CannotMove):
     """The process or its surroundings changed during the migration. Another attempt may succeed."""
 
 
-def environment(move: str, scope: Scope) -> dict[str, str]:
+def environment(move: str, scope: Scope = Scope.PROCESS) -> dict[str, str]:
     # Fault 130 disables hardware breakpoints, which UML lacks.
     return {
         VARIABLE: move,
