@@ -214,7 +214,7 @@ LATE = """\
 mv /sbin/fence_ssi /sbin/fence_ssi.now && cat >/sbin/fence_ssi <<end && chmod +x /sbin/fence_ssi
 #!/bin/sh
 given=\\$(cat)
-case \\$given in *port=3*)
+case \\$given in *node=3*)
     touch /run/asked
     for try in \\$(seq 300); do
         [ ! -e /sys/kernel/config/dlm/cluster/comms/3 ] || break

@@ -6,7 +6,6 @@ from __future__ import annotations
 from pathlib import Path
 
 from ssi.common.errors import TimedOut
-from ssi.common.nodes import MAX_NODE
 from ssi.node.base.processes import find_process, start_process
 from ssi.node.base.waiting import wait_until
 
@@ -17,7 +16,6 @@ LOCKSPACES = Path("/sys/kernel/dlm")
 
 def render_config() -> str:
     """Return dlm.conf: every death is confirmed by the host before anything is recovered."""
-    devices = "".join(f"connect host node={n} port={n}\n" for n in range(1, MAX_NODE + 1))
     return (
         "enable_fencing=1\n"
         # Members that never mounted have nothing to recover.
@@ -33,7 +31,7 @@ def render_config() -> str:
         "enable_syslog=0\n"
         # The helper process only runs LVM's commands, and writes to syslog.
         "enable_helper=0\n"
-        "device host /sbin/queue-fence\n" + devices
+        "fence_all /sbin/queue-fence\n"
     )
 
 
