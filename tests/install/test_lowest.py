@@ -39,8 +39,18 @@ def test_the_lowest_versions_work(tmp_path):
     lowest = [one.replace(">=", "==") for one in wanted]
     runners = [f"{name}=={importlib.metadata.version(name)}" for name in RUNNERS]
     python = tmp_path / "bin/python"
-    run(sys.executable, "-m", "venv", tmp_path)
-    run(python, "-m", "pip", "install", "--no-compile", *lowest, *runners)
+    run(sys.executable, "-m", "venv", "--without-pip", tmp_path)
+    run(
+        sys.executable,
+        "-m",
+        "pip",
+        "--python",
+        python,
+        "install",
+        "--no-compile",
+        *lowest,
+        *runners,
+    )
     # An old package may use what a newer package deprecates.
     options = "-p", "no:cacheprovider", "-W", "ignore::DeprecationWarning"
     run(python, "-P", "-m", "pytest", *options, *(f"tests/unit/{name}" for name in USERS))

@@ -38,6 +38,7 @@ def look_until_seen(meter: Meter, pid: int) -> None:
     deadline = time.monotonic() + TIMEOUT_S
     while pid not in meter.processes or meter.processes[pid].ran_s < 0.5:
         assert time.monotonic() < deadline
+        time.sleep(0.05)
         meter.look(())
 
 
