@@ -172,14 +172,14 @@ def test_names_are_those_of_home(trio: Cluster) -> None:
 
 
 @pytest.mark.short
-def test_what_is_alike_is_here(trio: Cluster) -> None:
-    assert trio.run(1, "onnode", "2", "python3", "-c", ALIKE, "2") == "at once\n"
+def test_what_is_alike_is_here(shared: Cluster) -> None:
+    assert shared.run(1, "onnode", "2", "python3", "-c", ALIKE, "2") == "at once\n"
     # The same holds for a process that is back at home.
-    assert trio.run(2, "onnode", "1", "onnode", "2", "python3", "-c", ALIKE, "2") == "at once\n"
-    trio.run(1, "onnode", "2", "sh", "-c", "echo words >/dev/shm/words")
-    assert trio.run(3, "cat", "/dev/shm/words") == "words\n"
+    assert shared.run(2, "onnode", "1", "onnode", "2", "python3", "-c", ALIKE, "2") == "at once\n"
+    shared.run(1, "onnode", "2", "sh", "-c", "echo words >/dev/shm/words")
+    assert shared.run(3, "cat", "/dev/shm/words") == "words\n"
     system = ["stat", "-f", "-c", "%T", "/dev/mqueue"]
-    assert trio.run(1, "onnode", "2", *system) == trio.run(2, *system)
+    assert shared.run(1, "onnode", "2", *system) == shared.run(2, *system)
 
 
 def test_terminals(trio: Cluster) -> None:
