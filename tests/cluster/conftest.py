@@ -18,7 +18,7 @@ from ssi.host.build.options import Report
 from ssi.host.build.plan import ensure
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Images, Ssi, copy_images, make_home, started
+from support.clusters import Cluster, Images, Ssi, make_home, share_images, started
 from support.person import Person, normal_user
 from support.pool import Pool, uses_pool
 
@@ -117,7 +117,7 @@ def images(person: Person) -> Images:
     assert built.kernel, "no kernel: run `ssi build all`"
     assert built.ramdisk, "no ramdisk: run `ssi build all`"
     assert built.root, "no root: run `ssi build all`"
-    return copy_images(
+    return share_images(
         Images(built.kernel, built.ramdisk, built.root), person.home.parent / "images"
     )
 

@@ -13,14 +13,14 @@ from support import desktop
 from support.clusters import started
 from support.jobs import AWAIT, JOBS, Desk, Job, Tmux
 from support.packages import install_packages
-from support.prepared import copy_prepared
+from support.prepared import share_prepared
 
 UNIT = "[Service]\nExecStart=sleep infinity\n"
 
 
 @pytest.fixture(scope="module")
 def own(ssi):
-    with started(ssi, 3, "-m", "400", "-r", str(copy_prepared(ssi.images.root.parent))) as cluster:
+    with started(ssi, 3, "-m", "400", "-r", str(share_prepared(ssi.images.root.parent))) as cluster:
         yield cluster
 
 

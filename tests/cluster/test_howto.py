@@ -20,7 +20,7 @@ from support.howto import GUIDES, HOST, PAGES, SOFTWARE, TUTORIAL, Numbers, Step
 from support.marks import slowly
 from support.packages import install_packages
 from support.person import Person
-from support.prepared import copy_prepared
+from support.prepared import share_prepared
 from support.terminal import ASKS, DETACH, FIRST_PASSWORD, PASSWORD, ROWS, TAKEN, Terminal
 
 COLUMNS = 400
@@ -396,7 +396,7 @@ def test_a_guide_works_as_printed(reader: Reader, name: str) -> None:
     if not reader.cluster.control.exists():
         reader.has_new_root = True
         if name != "images":  # that page starts its own
-            reader.ssi("start", "-r", str(copy_prepared(reader.ssi.images.root.parent)))
+            reader.ssi("start", "-r", str(share_prepared(reader.ssi.images.root.parent)))
     type_steps(reader, read_steps(TOP / f"docs/guide/{name}.md"))
 
 

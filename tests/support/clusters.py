@@ -8,6 +8,7 @@ import dataclasses
 import io
 import json
 import os
+import stat
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -42,18 +43,24 @@ class Images:
         return ["-k", str(self.kernel), "-i", str(self.ramdisk), "-r", str(self.root)]
 
 
-def copy_images(images: Images, directory: Path) -> Images:
-    """Copy `images` to `directory`, where everybody can read them."""
+def share_image(source: Path, target: Path) -> None:
+    """Make an image available to all users as `target`, by a hard link if that suffices."""
+    if source.stat().st_mode & stat.S_IROTH:
+        with contextlib.suppress(OSError):  # the cache may be on another file system
+            target.hardlink_to(source)
+            return
+    copy_disk(source, target)
+    target.chmod(0o755)
+
+
+def share_images(images: Images, directory: Path) -> Images:
+    """Put `images` into `directory`, where everybody can read them."""
     directory.mkdir(exist_ok=True)
-    copies = Images(directory / "linux", directory / "ramdisk", directory / "root.img")
-    for source, target in zip(
-        (images.kernel, images.ramdisk, images.root),
-        (copies.kernel, copies.ramdisk, copies.root),
-        strict=True,
-    ):
-        copy_disk(source, target)
-        target.chmod(0o755)
-    return copies
+    shared = Images(directory / "linux", directory / "ramdisk", directory / "root.img")
+    share_image(images.kernel, shared.kernel)
+    share_image(images.ramdisk, shared.ramdisk)
+    share_image(images.root, shared.root)
+    return shared
 
 
 def make_home(person: Person, built: Path | None = None) -> None:

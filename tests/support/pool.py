@@ -7,7 +7,7 @@ import contextlib
 
 from support.clusters import started
 from support.marks import is_short
-from support.prepared import copy_prepared
+from support.prepared import share_prepared
 
 ROOMY = ("-m", "256")
 NODES = (1, 2, 3)
@@ -53,7 +53,7 @@ class Pool:
             _tidy(cluster)
         else:
             self.close()
-            options = *ROOMY, "-r", str(copy_prepared(self._ssi.images.root.parent))
+            options = *ROOMY, "-r", str(share_prepared(self._ssi.images.root.parent))
             cluster = self._stack.enter_context(started(self._ssi, len(NODES), *options))
             cluster.run(1, "touch", MARK)
         self._cluster = cluster

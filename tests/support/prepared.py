@@ -7,7 +7,7 @@ from ssi.cli.build import building
 from ssi.host.build.artifacts import build, find_artifacts
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import Artifact, ensure, read_record
-from ssi.host.disk import copy_disk
+from support.clusters import share_image
 
 OPTIONS = BuildOptions(include=("e2fsprogs", "entr", "inotify-tools", "make", "nano", "tmux"))
 
@@ -21,11 +21,10 @@ def make_prepared(report):
     return ensure(Artifact("the tests' root", "samples/root.img", inputs, make, final=True), report)
 
 
-def copy_prepared(directory):
-    """Return a copy that everybody can read."""
+def share_prepared(directory):
+    """Return the image under a name in `directory`, where everybody can read it."""
     if not (root := directory / "prepared.img").exists():
-        copy_disk(make_prepared(Report()), root)
-        root.chmod(0o644)
+        share_image(make_prepared(Report()), root)
     return root
 
 
