@@ -16,8 +16,6 @@
 #include "client.h"
 #include "traced.h"
 
-#define GHOST_PROGRAM "/usr/bin/onnode"
-
 enum { BECOME_ROOM = 8192 };
 
 struct become {

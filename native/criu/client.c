@@ -3,6 +3,7 @@
 #include "client.h"
 
 #include <errno.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/un.h>
@@ -50,6 +51,14 @@ bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *
 		return false;
 	answer->size = receive_packet(daemon, &answer->packet, sizeof(answer->packet), &answer->fd);
 	return answer->size >= (ssize_t)sizeof(answer->packet.head);
+}
+
+bool notify_daemon(uint32_t question, int32_t number)
+{
+	static struct answer answer;
+
+	return ask_once(getenv(MOVE_VARIABLE), question, number, &answer) &&
+	       answer.packet.head.verdict == MOVE_CONTINUE;
 }
 
 char **unpack_argv(struct answer *answer, char **words, size_t room)

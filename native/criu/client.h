@@ -21,6 +21,8 @@ struct answer {
 	int fd; /* the answer's descriptor, closed by an exec; -1 for none */
 };
 
+#define GHOST_PROGRAM "/usr/bin/onnode"
+
 /* Enough for a ghost, with the two NULLs. */
 enum { GHOST_ARGS = 12 };
 
@@ -29,6 +31,8 @@ enum { GHOST_ARGS = 12 };
 ssize_t receive_packet(int from, void *data, size_t room, int *fd);
 /* Returns whether a daemon has answered; `id` may be NULL. */
 bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *answer);
+/* Asks about this process's migration; returns whether a daemon has answered with MOVE_CONTINUE. */
+bool notify_daemon(uint32_t question, int32_t number);
 /*
  * Points `words` at the answer's words: the arguments, a NULL, the variables, and a NULL. Returns
  * where the variables begin, NULL if the words are incomplete or exceed `room`.

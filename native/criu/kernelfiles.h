@@ -13,11 +13,6 @@
 bool is_kernel_file(const char *path);
 /* Returns a descriptor at the saved offset, or -1 with errno. */
 int open_kernel_file(const char *path, int flags);
-/*
- * Writes a further line of mountinfo to `list`, if `line` is that of the kernel's /proc. The cluster's /proc redirects
- * to that file system through a mount of another namespace, which CRIU would not know.
- */
-void list_proc_mount(int list, const char *line);
 #pragma GCC visibility pop
 
 #endif

@@ -23,11 +23,11 @@
  */
 #define MOVE_LINE "SSI_LINE"
 /*
- * In the environment of a dump with much memory: the connection for the pages, the file for their addresses, the PID,
- * and whether the pages follow on request (1) or are sent immediately (0).
+ * In the environment of a dump with much memory: the file for the addresses of the pages that bypass CRIU, and whether
+ * these pages follow on request (1) or are sent immediately (0).
  */
 #define MOVE_PAGES "SSI_PAGES"
-#define MOVE_PAGES_WORDS "%d,%d,%d,%d"
+#define MOVE_PAGES_WORDS "%d,%d"
 /* Set if the process's descendants are dumped or restored with it. */
 #define MOVE_TREE "SSI_TREE"
 
@@ -60,10 +60,10 @@ enum move_question {
 enum move_verdict {
 	MOVE_CONTINUE = 1, /* let the process run */
 	MOVE_KILL = 2,
-	MOVE_GHOST = 3,	   /* turn the process into a ghost */
-	MOVE_REFUSED = 4,  /* there is no such descriptor */
-	MOVE_HOLD = 5,	   /* the process must not run without a decision: send HELD */
-	MOVE_STAND_IN = 6, /* become the parent proxy again; the answer has its socket */
+	MOVE_GHOST = 3,	       /* turn the process into a ghost */
+	MOVE_REFUSED = 4,      /* there is no such descriptor */
+	MOVE_HOLD = 5,	       /* the process must not run without a decision: send HELD */
+	MOVE_PARENT_PROXY = 6, /* become the parent proxy again; the answer has its socket */
 };
 
 struct move_request {

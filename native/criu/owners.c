@@ -4,13 +4,14 @@
 
 #include <netinet/in.h>
 #include <stdlib.h>
-#include <sys/syscall.h>
+#include <sys/fsuid.h>
+#include <sys/socket.h>
 
 #include "proc.h"
 
 #define OWNERS REAL_PROC "/self/fd/3/socket-owners.img"
 
-enum { UNIX_SOCKETS = 0 };
+enum { UNIX_SOCKETS = 0, NOBODY = 65534 };
 
 static struct owner {
 	unsigned int port;
@@ -43,21 +44,46 @@ static const struct owner *find_owner(unsigned int port)
 	return NULL;
 }
 
-bool give_to_owner(int fd, const struct sockaddr *address)
+/*
+ * The firewall asks who has opened a socket (src/ssi/node/fencing/network.py), so a restored process must not get a
+ * socket that root has opened.
+ */
+static int open_as_nobody(int family, int type, int protocol)
 {
-	/* Both families have the port at the same offset. */
-	const unsigned int port = ntohs(((const struct sockaddr_in *)address)->sin_port);
-	const struct owner *owner = port == UNIX_SOCKETS ? NULL : find_owner(port);
+	const uid_t before = (uid_t)setfsuid(NOBODY);
+	const int fd = socket(family, type, protocol);
 
-	return !owner || !fchown(fd, owner->user, owner->group);
+	(void)setfsuid(before);
+	return fd;
 }
 
-int socketpair(int family, int type, int protocol, int fds[2])
+int create_inet_socket(int family, int type, int protocol, int port)
 {
-	const struct owner *owner = geteuid() ? NULL : find_owner(UNIX_SOCKETS);
-	long result = -1;
+	const struct owner *owner = port > UNIX_SOCKETS ? find_owner((unsigned int)port) : NULL;
+	const int fd = open_as_nobody(family, type, protocol), on = 1;
 
-	if (!owner || (!setegid(owner->group) && !seteuid(owner->user)))
-		result = syscall(SYS_socketpair, family, type, protocol, fds);
-	return owner && (seteuid(0) || setegid(0)) ? -1 : (int)result;
+	if (fd < 0)
+		return -1;
+	if (owner ? fchown(fd, owner->user, owner->group) : fchown(fd, geteuid(), (gid_t)-1)) {
+		close_descriptor(&fd);
+		return -1;
+	}
+	/* A connection keeps the address of its home node. The kernel allows that address, as for a proxy. */
+	if (port >= 0 && family == AF_INET)
+		(void)setsockopt(fd, IPPROTO_IP, IP_TRANSPARENT, &on, sizeof(on));
+	else if (port >= 0)
+		(void)setsockopt(fd, IPPROTO_IPV6, IPV6_TRANSPARENT, &on, sizeof(on));
+	return fd;
+}
+
+int create_unix_pair(int type, int fds[2])
+{
+	const struct owner *owner = find_owner(UNIX_SOCKETS);
+	int result = -1;
+
+	if (!owner)
+		return -ENOTSUP;
+	if (!setegid(owner->group) && !seteuid(owner->user))
+		result = socketpair(AF_UNIX, type, 0, fds);
+	return seteuid(0) || setegid(0) ? -1 : result;
 }

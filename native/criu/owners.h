@@ -8,13 +8,14 @@
 #define SSI_OWNERS_H
 
 #include <stdbool.h>
-#include <sys/socket.h>
+
+#include "ssi-hooks.h"
 
 #pragma GCC visibility push(hidden)
 /* Reads the owners from the image directory; false if memory is short. */
 bool load_owners(void);
-/* Gives an IPv4 or IPv6 socket to the owner of the port to which it is about to be bound. */
-bool give_to_owner(int fd, const struct sockaddr *address);
+CR_PLUGIN_HOOK__CREATE_INET_SK_t create_inet_socket;
+CR_PLUGIN_HOOK__CREATE_UNIX_PAIR_t create_unix_pair;
 #pragma GCC visibility pop
 
 #endif

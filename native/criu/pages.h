@@ -14,7 +14,7 @@ struct order {
 	uint64_t address, process;
 } __attribute__((packed));
 
-/* Pages that are hidden from CRIU, in the file that preload.c writes for transfer.h and ssid. */
+/* Pages that bypass CRIU, in the file that bypass.c writes for transfer.h and ssid. */
 struct region {
 	uint64_t start, pages;
 };

@@ -6,6 +6,8 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <linux/kcmp.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -148,6 +150,8 @@ static void send_pages(int connection, pid_t pid, pid_t keeper)
 	struct order order;
 	bool is_spared = false;
 
+	/* A thread may be waiting for the last bytes of a piece. */
+	(void)setsockopt(connection, IPPROTO_TCP, TCP_NODELAY, &(int){ 1 }, sizeof(int));
 	while (recv(connection, &order, sizeof(order), MSG_WAITALL) == sizeof(order)) {
 		const size_t size = (size_t)order.pages * PAGE;
 

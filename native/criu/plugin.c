@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * CRIU's plugin: the two barriers at which a migration waits for ssid's answer, and the descriptors of the remote
- * device.
+ * CRIU's plugin: the two barriers at which a migration waits for ssid's answer, the descriptors of the remote device,
+ * and the table of all hooks.
  *
  * ssid decides. The plugin holds the process on the source between "dumped" and the answer, and on the target between
  * "ready" and the answer. If ssid dies meanwhile, the plugin waits for the next ssid.
@@ -15,29 +15,41 @@
 #include <sys/ptrace.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <sys/un.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "client.h"
 #include "become.h"
+#include "bypass.h"
+#include "client.h"
+#include "cuts.h"
 #include "expiries.h"
-#include "pagesource.h"
+#include "inplace.h"
+#include "kernelfiles.h"
+#include "locks.h"
 #include "loose.h"
+#include "mounts.h"
 #include "move.h"
+#include "owners.h"
+#include "priorities.h"
 #include "proc.h"
-#include "transfer.h"
+#include "recovery.h"
+#include "ssi-hooks.h"
+#include "threads.h"
+#include "tree.h"
+#include "unlinked.h"
+#include "waits.h"
+#include "zombies.h"
 
 /* From criu/include/criu-plugin.h, which is a stable interface. */
-enum { STAGE_DUMP = 0 };
+enum { STAGE_DUMP = 0, STAGE_RESTORE = 2 };
 enum {
 	HOOK_DUMP_UNIX_SOCKET = 0,
 	HOOK_DUMP_EXT_FILE = 2,
 	HOOK_RESTORE_EXT_FILE = 3,
 	HOOK_RESUME_DEVICES_LATE = 9,
 	HOOK_CHECKPOINT_DEVICES = 11,
-	HOOKS = 12
+	HOOKS = CR_PLUGIN_HOOK__SSI_MAX
 };
 enum { PLUGIN_VERSION = 2 << 8 };
 
@@ -152,26 +164,6 @@ static int become_ghost(pid_t pid)
 	return become(pid, words, variables[0]);
 }
 
-/* Returns the PID of the memory holder, 0 if all memory has been sent, or a negative errno. */
-static int keep(void)
-{
-	const char *words = getenv(MOVE_PAGES);
-	int connection, file, pid, follow, failure;
-	pid_t keeper;
-
-	if (!words)
-		return 0;
-	if (sscanf(words, MOVE_PAGES_WORDS, &connection, &file, &pid, &follow) != 4)
-		return -EINVAL;
-	if (!follow)
-		return send_memory(connection, file, held[0]);
-	keeper = keep_memory(held[0]);
-	if (keeper < 0)
-		return keeper;
-	failure = serve(connection, held[0], keeper);
-	return failure ? failure : keeper;
-}
-
 /* Carries out the decision for each descendant. Returns 0, or a negative errno. */
 static int release_descendants(void)
 {
@@ -199,7 +191,7 @@ static void leave(int stage, int result)
 	for (size_t i = 0; i < held_count && !kept; i++)
 		kept = save_expiries(held[i]);
 	if (!kept)
-		kept = keep();
+		kept = send_or_hold_pages(held[0]);
 	verdict = ask(MOVE_DUMPED, kept);
 	/* From here on the process is terminated, and the memory holder's memory must stay unchanged. */
 	if (kept > 0 && verdict != MOVE_CONTINUE)
@@ -234,6 +226,15 @@ static int restore_file(int id)
 	return ask(MOVE_FILE, id) == MOVE_CONTINUE ? answer.fd : -1;
 }
 
+static int open_file(const char *path, int flags)
+{
+	if (is_by_handle(path))
+		return open_by_handle(path, flags);
+	if (is_by_inode(path))
+		return open_by_inode(path, flags);
+	return is_kernel_file(path) ? open_kernel_file(path, flags) : -ENOTSUP;
+}
+
 static void hold_children(pid_t parent)
 {
 	char name[sizeof("task/4194304/children")];
@@ -263,7 +264,7 @@ static void repeat_terminal_signals(void)
 			continue; /* a hangup is for the session's leader alone */
 		for (size_t i = 1; i < held_count; i++)
 			if (getpgid(held[i]) == getpgid(held[0]))
-				(void)syscall(SYS_kill, held[i], number);
+				(void)kill(held[i], number);
 	}
 }
 
@@ -279,11 +280,13 @@ static int arrive(int pid)
 	for (size_t i = 0; i < held_count && getenv(MOVE_TREE); i++)
 		hold_children(held[i]);
 	repeat_terminal_signals();
+	/* After its decision, ssid may remove the images before the threads are released. */
+	load_waits();
+	load_cuts();
 	if (ask(MOVE_READY, pid) == MOVE_CONTINUE)
 		return 0;
-	/* preload.c's kill() would wait for a ghost. */
 	for (size_t i = 0; i < held_count; i++)
-		(void)syscall(SYS_kill, held[i], SIGKILL);
+		(void)kill(held[i], SIGKILL);
 	return 0;
 }
 
@@ -291,12 +294,11 @@ static int begin(int stage)
 {
 	const char *line = getenv(MOVE_LINE);
 
+	if (stage == STAGE_RESTORE)
+		catch_faults();
 	if (stage != STAGE_DUMP || !line)
 		return 0;
-	if (ask(MOVE_BEGIN, 0) != MOVE_CONTINUE || dup2(answer.fd, (int)strtol(line, NULL, 10)) < 0)
-		return -1;
-	close(answer.fd);
-	return 0;
+	return ask(MOVE_BEGIN, 0) == MOVE_CONTINUE && share_connection(answer.fd, (int)strtol(line, NULL, 10)) ? 0 : -1;
 }
 
 struct plugin CR_PLUGIN_DESC = {
@@ -307,5 +309,28 @@ struct plugin CR_PLUGIN_DESC = {
 		[HOOK_RESTORE_EXT_FILE] = (void *)restore_file,
 		[HOOK_RESUME_DEVICES_LATE] = (void *)arrive,
 		[HOOK_CHECKPOINT_DEVICES] = (void *)on_process,
+		[CR_PLUGIN_HOOK__IGNORE_MOUNT] = (void *)ignore_devices,
+		[CR_PLUGIN_HOOK__RESOLVE_MOUNT] = (void *)resolve_proc,
+		[CR_PLUGIN_HOOK__KEEP_UNLINKED_FILE] = (void *)keep_unlinked,
+		[CR_PLUGIN_HOOK__OPEN_FILE] = (void *)open_file,
+		[CR_PLUGIN_HOOK__LOCK_FILE] = (void *)queue_for_lock,
+		[CR_PLUGIN_HOOK__FORK_IN_PLACE] = (void *)change_roles,
+		[CR_PLUGIN_HOOK__SPARE_TASK] = (void *)await_recovery,
+		[CR_PLUGIN_HOOK__TASK_FORKED] = (void *)report_fork,
+		[CR_PLUGIN_HOOK__SESSION_CREATED] = (void *)take_terminal,
+		[CR_PLUGIN_HOOK__GROUP_JOINED] = (void *)take_foreground,
+		[CR_PLUGIN_HOOK__END_ZOMBIE] = (void *)end_zombie,
+		[CR_PLUGIN_HOOK__AGE_OF_CLOCKS] = (void *)find_age_of_clocks,
+		[CR_PLUGIN_HOOK__CREATE_INET_SK] = (void *)create_inet_socket,
+		[CR_PLUGIN_HOOK__CREATE_UNIX_PAIR] = (void *)create_unix_pair,
+		[CR_PLUGIN_HOOK__KEEP_UNIX_FILE] = (void *)keep_socket_files,
+		[CR_PLUGIN_HOOK__BIND_UNIX_SK] = (void *)rebind,
+		[CR_PLUGIN_HOOK__LISTEN_UNIX_SK] = (void *)listen_as_server,
+		[CR_PLUGIN_HOOK__TAKE_PAGES] = (void *)take_pages,
+		[CR_PLUGIN_HOOK__INTERRUPT_THREAD] = (void *)on_interrupt,
+		[CR_PLUGIN_HOOK__AWAIT_THREAD] = (void *)on_wait,
+		[CR_PLUGIN_HOOK__PREPARE_THREAD] = (void *)on_frozen,
+		[CR_PLUGIN_HOOK__THREAD_NICE] = (void *)find_own_nice,
+		[CR_PLUGIN_HOOK__DETACH_THREAD] = (void *)on_detach,
 	},
 };

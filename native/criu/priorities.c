@@ -2,10 +2,9 @@
 #define _GNU_SOURCE
 #include "priorities.h"
 
+#include <errno.h>
 #include <stdlib.h>
 #include <sys/resource.h>
-#include <sys/syscall.h>
-#include <unistd.h>
 
 #include "move.h"
 
@@ -25,13 +24,14 @@ static struct loan *find_loan(pid_t thread)
 	return NULL;
 }
 
-int getpriority(__priority_which_t which, id_t who)
+int find_own_nice(pid_t thread, int *nice)
 {
-	const struct loan *loan = which == PRIO_PROCESS ? find_loan((pid_t)who) : NULL;
-	const long value = syscall(SYS_getpriority, which, who);
+	const struct loan *loan = find_loan(thread);
 
-	/* The system call counts from 40 down to 1. */
-	return value < 0 ? -1 : loan ? loan->nice : PRIO_MAX - (int)value;
+	if (!loan)
+		return -ENOTSUP;
+	*nice = loan->nice;
+	return 0;
 }
 
 void lend_priority(pid_t thread)

@@ -133,7 +133,7 @@ static int compare(const void *one, const void *other)
 	return (first->start > second->start) - (first->start < second->start);
 }
 
-/* Reads and sorts the regions that preload.c has recorded, which may overlap. NULL on failure. */
+/* Reads and sorts the regions that bypass.c has recorded, which may overlap. NULL on failure. */
 static struct region *read_regions(int file, size_t *count)
 {
 	const off_t size = lseek(file, 0, SEEK_END);

@@ -4,13 +4,11 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <linux/major.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
-#include <sys/syscall.h>
-#include <sys/sysmacros.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "client.h"
@@ -35,9 +33,11 @@ bool is_tree(void)
 	return getenv(MOVE_TREE);
 }
 
-bool report_fork(void)
+int report_fork(void)
 {
-	return ask(MOVE_FORKED, 0);
+	if (!is_tree())
+		return -ENOTSUP;
+	return notify_daemon(MOVE_FORKED, 0) ? 0 : -1;
 }
 
 /* -- terminals -------------------------------------------------------------------------------- */
@@ -45,29 +45,23 @@ bool report_fork(void)
 /* The group that is to have the terminal of this task's session; children inherit the number. */
 static pid_t foreground;
 
-bool is_terminal(dev_t device)
-{
-	return major(device) == UNIX98_PTY_SLAVE_MAJOR || major(device) == TTYAUX_MAJOR || major(device) == TTY_MAJOR;
-}
-
-bool take_terminal(void)
+int take_terminal(void)
 {
 	CLOSED int terminal = -1;
 
+	if (!is_tree())
+		return -ENOTSUP;
 	if (!ask(MOVE_TERMINAL, getpid()))
-		return false;
+		return -1;
 	terminal = answer.fd;
 	foreground = terminal < 0 ? 0 : (pid_t)strtol(words[0], NULL, 10);
-	return terminal < 0 || !ioctl(terminal, TIOCSCTTY, 0);
+	return terminal < 0 ? 0 : ioctl(terminal, TIOCSCTTY, 0);
 }
 
-/* Only a member of the session can give the terminal to a group, and only once the group exists. */
-int setpgid(pid_t pid, pid_t group)
+int take_foreground(pid_t group)
 {
 	CLOSED int terminal = -1;
 
-	if (syscall(SYS_setpgid, pid, group))
-		return -1;
 	if (!foreground || group != foreground)
 		return 0;
 	if (!ask(MOVE_TERMINAL, getsid(0)))
@@ -94,12 +88,15 @@ static ino_t find_inode(int fd)
 
 int rebind(int fd, const struct sockaddr_un *address)
 {
-	CLOSED const int file = open(address->sun_path, O_PATH | O_NOFOLLOW | O_CLOEXEC);
+	CLOSED int file = -1;
 	struct {
 		int fd;
 		char path[sizeof(address->sun_path)];
-	} to = { .fd = file };
+	} to;
 
+	if (!is_tree())
+		return -ENOTSUP;
+	to.fd = file = open(address->sun_path, O_PATH | O_NOFOLLOW | O_CLOEXEC);
 	if (file < 0)
 		return -1;
 	if (!ask(MOVE_SOCKET_FILE, file)) {
@@ -113,20 +110,18 @@ int rebind(int fd, const struct sockaddr_un *address)
 	return ioctl(fd, SIOCUNIXREBIND, &to);
 }
 
-int listen(int fd, int backlog)
+int listen_as_server(int fd, int backlog)
 {
-	const bool is_server = server.inode && server.inode == find_inode(fd);
-	long result = -1;
+	int result = -1;
 
-	if (!is_server || (!setegid(server.group) && !seteuid(server.user)))
-		result = syscall(SYS_listen, fd, backlog);
-	return is_server && (seteuid(0) || setegid(0)) ? -1 : (int)result;
+	if (!server.inode || server.inode != find_inode(fd))
+		return -ENOTSUP;
+	if (!setegid(server.group) && !seteuid(server.user))
+		result = listen(fd, backlog);
+	return seteuid(0) || setegid(0) ? -1 : result;
 }
 
-/* The restore of a process tree removes no file that it has not created. */
-int unlinkat(int directory, const char *path, int flags)
+int keep_socket_files(void)
 {
-	if (is_tree() && getenv(MOVE_PLACE) && directory == AT_FDCWD && !flags)
-		return 0;
-	return (int)syscall(SYS_unlinkat, directory, path, flags);
+	return is_tree() ? 0 : -ENOTSUP;
 }

@@ -8,19 +8,21 @@
 #ifndef SSI_TREE_H
 #define SSI_TREE_H
 
-#include <stdbool.h>
-#include <sys/stat.h>
-#include <sys/un.h>
+#include "ssi-hooks.h"
 
 #pragma GCC visibility push(hidden)
 bool is_tree(void);
-/* Tells ssid of a task that CRIU has just forked; false if the restore is over. */
-bool report_fork(void);
-bool is_terminal(dev_t device);
-/* Gives a new session its terminal, if it has one, before the leader forks. */
-bool take_terminal(void);
-/* Binds a Unix socket to the file that it had; returns as bind() does. */
-int rebind(int fd, const struct sockaddr_un *address);
+/* Tells ssid of a task that CRIU has just forked. Fails if the restore is over. */
+CR_PLUGIN_HOOK__TASK_FORKED_t report_fork;
+/* Gives a new session its terminal, if it has one. */
+CR_PLUGIN_HOOK__SESSION_CREATED_t take_terminal;
+/* Only a member of the session can give the terminal to a group, and only once the group exists. */
+CR_PLUGIN_HOOK__GROUP_JOINED_t take_foreground;
+CR_PLUGIN_HOOK__KEEP_UNIX_FILE_t keep_socket_files;
+/* Binds a Unix socket to the file that it had. */
+CR_PLUGIN_HOOK__BIND_UNIX_SK_t rebind;
+/* Listens with the IDs that the clients are to see. */
+CR_PLUGIN_HOOK__LISTEN_UNIX_SK_t listen_as_server;
 #pragma GCC visibility pop
 
 #endif

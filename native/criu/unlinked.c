@@ -8,8 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/sendfile.h>
-#include <sys/syscall.h>
+#include <sys/stat.h>
 #include <sys/types.h>
 #include <sys/vfs.h>
 #include <unistd.h>
@@ -84,27 +83,9 @@ int open_by_inode(const char *path, int flags)
 	return -1;
 }
 
-static bool is_unlinked(int fd, const struct stat64 *file)
+int keep_unlinked(int fd)
 {
 	struct statfs system;
 
-	return S_ISREG(file->st_mode) && !file->st_nlink && !fstatfs(fd, &system) && system.f_type == ROOT_KIND;
-}
-
-void hide_content(int fd, struct stat64 *file)
-{
-	if (!is_unlinked(fd, file))
-		return;
-	file->st_size = 0;
-	file->st_blocks = 0;
-}
-
-/* CRIU copies a file of size 0 up to its end: an unlinked file ends immediately. */
-ssize_t sendfile64(int to, int from, off64_t *offset, size_t size)
-{
-	struct stat64 file;
-
-	if (!fstat64(from, &file) && is_unlinked(from, &file))
-		return 0;
-	return syscall(SYS_sendfile, to, from, offset, size, 0, 0);
+	return !fstatfs(fd, &system) && system.f_type == ROOT_KIND ? 0 : -ENOTSUP;
 }

@@ -9,7 +9,8 @@
 #define SSI_UNLINKED_H
 
 #include <stdbool.h>
-#include <sys/stat.h>
+
+#include "ssi-hooks.h"
 
 #pragma GCC visibility push(hidden)
 bool is_by_handle(const char *path);
@@ -18,8 +19,7 @@ int open_by_handle(const char *path, int flags);
 bool is_by_inode(const char *path);
 /* Returns a descriptor, or -1 with errno: ESTALE if the name is another file's. */
 int open_by_inode(const char *path, int flags);
-/* Makes an unlinked file of the root file system look empty, so that CRIU's limit does not apply. */
-void hide_content(int fd, struct stat64 *file);
+CR_PLUGIN_HOOK__KEEP_UNLINKED_FILE_t keep_unlinked;
 #pragma GCC visibility pop
 
 #endif

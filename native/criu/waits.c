@@ -40,8 +40,7 @@ static const long repeated[] = { SYS_read,	 SYS_write,	  SYS_poll,
 				 SYS_ppoll,	 SYS_epoll_pwait, SYS_accept4,
 				 SYS_recvmmsg,	 SYS_sendmmsg,	  SYS_epoll_pwait2 };
 
-/* The only clock that is the same to all: a ghost may have other clocks than the daemon. */
-static int64_t read_real(void)
+int64_t read_real(void)
 {
 	struct timespec now;
 

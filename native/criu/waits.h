@@ -13,12 +13,16 @@
 #define SSI_WAITS_H
 
 #include <stdbool.h>
+#include <stdint.h>
 #include <sys/types.h>
 #include <sys/user.h>
 
 enum { WAIT_LINE = 256, SECOND = 1000000000 };
 
 #pragma GCC visibility push(hidden)
+/* Returns the real time in nanoseconds. Only this clock is the same for all: a ghost may have other clocks than ssid.
+ */
+int64_t read_real(void);
 /* Records the deadline of a thread that is about to be interrupted. */
 void note_wait(pid_t pid);
 /* Reads the waits that the dump has noted. */

@@ -2,7 +2,7 @@
 #define _GNU_SOURCE
 #include "zombies.h"
 
-#include <dlfcn.h>
+#include <errno.h>
 #include <stdlib.h>
 #include <sys/prctl.h>
 
@@ -36,27 +36,18 @@ bool load_zombies(void)
 	return true;
 }
 
-void end_if_zombie(void)
+int end_zombie(void)
 {
 	for (size_t i = 0; i < zombie_count; i++) {
 		const struct zombie *one = &zombies[i];
 
 		if (one->pid != getpid())
 			continue;
-		zombie_count = 0; /* end_as() calls kill(), which calls this function */
 		if (setresgid(one->groups[0], one->groups[1], one->groups[2]) ||
 		    setresuid(one->users[0], one->users[1], one->users[2]))
 			perror("cannot set the IDs of a zombie");
 		(void)prctl(PR_SET_DUMPABLE, 0UL, 0UL, 0UL, 0UL);
 		end_as(one->status);
 	}
-}
-
-void exit(int code)
-{
-	void (*const next)(int) = (void (*)(int))dlsym(RTLD_NEXT, "exit");
-
-	end_if_zombie();
-	next(code);
-	_exit(code);
+	return -ENOTSUP;
 }

@@ -6,13 +6,13 @@
 #ifndef SSI_ZOMBIES_H
 #define SSI_ZOMBIES_H
 
-#include <stdbool.h>
+#include "ssi-hooks.h"
 
 #pragma GCC visibility push(hidden)
 /* Reads the zombies from the image directory; false if memory is short. */
 bool load_zombies(void);
-/* Terminates the caller with its original IDs and status, if the caller is to be a zombie. */
-void end_if_zombie(void);
+/* Terminates the caller with its original IDs and status. */
+CR_PLUGIN_HOOK__END_ZOMBIE_t end_zombie;
 #pragma GCC visibility pop
 
 #endif

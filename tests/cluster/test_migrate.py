@@ -155,12 +155,9 @@ def test_there_and_home_at_once(trio: Cluster) -> None:
 
 
 def test_criu_is_loaded_without_what_it_does_not_use(trio: Cluster) -> None:
-    listing = ("env", "LD_TRACE_LOADED_OBJECTS=1")
-    words = [f"{name}={value}" for name, value in criu.environment("x").items()]
-    assert "gnutls" in trio.run(1, *listing, criu.PROGRAM)
-    loaded = trio.run(1, *listing, *words, criu.PROGRAM)
+    loaded = trio.run(1, "env", "LD_TRACE_LOADED_OBJECTS=1", criu.PROGRAM)
     assert "libprotobuf-c" in loaded
-    assert not [name for name in ("gnutls", "nettle", "nftables", "libnet.") if name in loaded]
+    assert not [name for name in ("gnutls", "nettle", "nftables") if name in loaded]
 
 
 CONFINED = "setpriv --no-new-privs --reuid=65534 --regid=65534 --clear-groups"

@@ -46,8 +46,8 @@ def test_shellcheck_finds_nothing() -> None:
 
 def test_codespell_finds_nothing() -> None:
     others = "docs", "image", "native", *(path.name for path in TOP.glob("*.md"))
-    # These are names of programs and of their commands, and words in the kernel's sources.
-    names = "chage,filp,iif,iput,nd,passt,pasta,reenable,rewriten,sems,struc"
+    # These are names of programs and of their commands, and words in the patched sources.
+    names = "chage,filp,fle,iif,iput,nd,passt,pasta,reenable,rewriten,sems,struc"
     check_tool("codespell", "--ignore-words-list", names, "--skip=xterm", *PYTHON, *others)
 
 

@@ -92,7 +92,12 @@ IO_PROXY = Product("usr/lib/ssi/porter", _list_c("porter/*"), STATIC)
 OF_RAMDISK = (Product("usr/lib/ssi/notifier", _list_c("bin/notifier"), ("-Wl,-z,relro,-z,now",)),)
 """The ramdisk's programs; the root file system has copies for cluster_mkinitrd."""
 
-_TRACER = "criu/client criu/proc criu/traced"
+_PLUGIN = """
+    criu/become criu/bypass criu/client criu/cuts criu/expiries criu/inplace criu/kernelfiles
+    criu/locks criu/loose criu/mounts criu/owners criu/pagesource criu/plugin criu/priorities
+    criu/proc criu/recovery criu/threads criu/traced criu/transfer criu/tree criu/unlinked
+    criu/waits criu/zombies
+"""
 
 PRODUCTS = (
     Product(COMMAND, _list_c("bin/command lib/local"), STATIC, is_quick=True),
@@ -106,22 +111,7 @@ PRODUCTS = (
     Product("usr/bin/restart", _list_c("bin/restart bin/saved lib/local"), STATIC),
     Product("usr/bin/bash-ll", _list_c("bin/bash-ll"), STATIC),
     Product("usr/lib/ssi/attach", _list_c("bin/attach"), STATIC),
-    Product(
-        f"{CRIU}/ssi.so",
-        _list_c(
-            "criu/plugin criu/expiries criu/become criu/loose criu/pagesource criu/transfer "
-            + _TRACER
-        ),
-        SHARED,
-    ),
-    Product(
-        f"{CRIU}.preload.so",
-        _list_c(
-            "criu/preload criu/libnet criu/places criu/priorities criu/unlinked criu/waits "
-            "criu/cuts criu/kernelfiles criu/owners criu/stops criu/tree criu/zombies " + _TRACER
-        ),
-        SHARED,
-    ),
+    Product(f"{CRIU}/ssi.so", _list_c(_PLUGIN), SHARED),
     # Every program started by bash-ll loads this library, and each segment costs a mapping and a
     # fault.
     Product(
@@ -167,16 +157,8 @@ int migrate(int node);
 """,
 }
 
-CRIU_WITHOUT = f"{CRIU}.without"
-"""Libraries that CRIU does not load in a migration: their names link to our preloaded library,
-which is loaded anyway. With their dependencies, these libraries are 15 of CRIU's 22."""
-
 LINKS = {
     "usr/lib/libssi.so": "libssi.so.1",
-    **{
-        f"{CRIU_WITHOUT}/{name}": f"../{Path(CRIU).name}.preload.so"
-        for name in ("libgnutls.so.30", "libnftables.so.1", "libnet.so.1")
-    },
     # Each path passes through a directory of the tool's package, so that the link dangles if the
     # tool is not installed.
     "usr/local/bin/gdb": "../../share/gdb/syscalls/../../../lib/ssi/attach",
@@ -194,7 +176,6 @@ DIRECTORIES = (
     "usr/lib/python3",
     "usr/lib/python3/dist-packages",
     "root/dbdemo",
-    CRIU_WITHOUT,
     "usr/share/man",
     "usr/share/man/man1",
     "usr/share/man/man3",

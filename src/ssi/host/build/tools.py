@@ -146,9 +146,8 @@ def _copy_program(source: Path) -> None:
         source.read_bytes().replace(usual, bytes(LOADER).ljust(len(usual), b"\0"), 1)
     )
     target.chmod(0o755)
-    # RPATH wins over a user's LD_LIBRARY_PATH. ssid sets that variable for CRIU.
-    kind = [] if source.name == "criu" else ["--force-rpath"]
-    call("patchelf", *kind, "--set-rpath", str(LIB), str(target))
+    # RPATH wins over a user's LD_LIBRARY_PATH.
+    call("patchelf", "--force-rpath", "--set-rpath", str(LIB), str(target))
 
 
 def _copy_library(source: Path) -> None:

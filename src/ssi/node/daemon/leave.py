@@ -36,7 +36,7 @@ AGAIN_S = 0.5
 
 PAGES = "ssi-pages"
 """The name of the memory holder, which keeps a migrated process's memory until all pages are
-fetched (native/criu/preload.c).
+fetched (native/criu/pagesource.c).
 """
 PAGES_S = 8.0
 """Within the host's deadline. A process that has not fetched its memory by then dies."""

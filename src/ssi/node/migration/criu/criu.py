@@ -30,10 +30,6 @@ from ssi.node.userland.root import SYSROOT, script_argv
 
 PROGRAM = f"{BIN}/criu"
 DIRECTORY = "/usr/lib/ssi/criu"
-PRELOADED = "/usr/lib/ssi/criu.preload.so"
-WITHOUT = "/usr/lib/ssi/criu.without"
-"""Replaces the libraries of unused features (TLS, network locks): CRIU loads in a third of the time
-without these libraries."""
 ENTER = "/run/ssi/enter"
 """The tool that runs a program in another mount namespace, copied from GFS2 into memory.
 
@@ -47,7 +43,7 @@ TREE = "SSI_TREE"
 PARENT = "parent"
 """The subdirectory of the images in which CRIU looks for the pages that an image omits."""
 FOLLOWING = "following"
-"""A file next to the images that lists the pages hidden from CRIU (native/criu/preload.c).
+"""A file next to the images that lists the pages that bypass CRIU (native/criu/bypass.c).
 
 Each entry is an address and a page count.
 """
@@ -72,8 +68,17 @@ _TOP, _TOP_OF_UML = 0x7FFFFFFFF000, 0x7F8000000000
 _ROOTS_PROGRAM = SYSROOT / PROGRAM.lstrip("/")
 _ROOTS_ENTER = SYSROOT / "usr/lib/ssi/enter"
 
+PROC = "/run/ssi/proc"
+"""The kernel's own procfs.
+
+The cluster's /proc treats a process that has returned to its home node as remote for a second.
+"""
+OWN_FILES = f"{PROC}/self/fd"
+
 COMMON = (
     "--shell-job",
+    "--proc-dir",
+    PROC,
     "--manage-cgroups=ignore",
     "--libdir",
     DIRECTORY,
@@ -81,12 +86,6 @@ COMMON = (
     "log",
     "--verbosity=2",
 )
-
-OWN_FILES = "/run/ssi/proc/self/fd"
-"""A path in the kernel's own procfs.
-
-The cluster's /proc treats a process that has returned to its home node as remote for a second.
-"""
 
 BY_INODE = ".ssi-inode:"
 """A prefix for paths in the images, followed by the file's inode (native/criu/unlinked.c)."""
@@ -121,10 +120,8 @@ def environment(move: str, scope: Scope = Scope.PROCESS) -> dict[str, str]:
     # Fault 130 disables hardware breakpoints, which UML lacks.
     return {
         VARIABLE: move,
-        "LD_PRELOAD": PRELOADED,
         "CRIU_FAULT": "130",
         "PATH": OWN_PATH,
-        "LD_LIBRARY_PATH": WITHOUT,
         **({TREE: "1"} if scope.has_descendants else {}),
     }
 
@@ -179,7 +176,7 @@ def dump(move: str, pid: int, scope: Scope, directory: Path, mode: TransferMode)
     variables = {**environment(move, scope), LINE: line}
     if mode != TransferMode.BY_CRIU:
         fds.append(os.open(directory / FOLLOWING, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
-        variables[PAGES] = f"{line},{fds[-1]},{pid},{int(mode == TransferMode.LATER)}"
+        variables[PAGES] = f"{fds[-1]},{int(mode == TransferMode.LATER)}"
     try:
         # Outside the seccomp filter: the kernel reveals a filter only to an unfiltered process.
         started = start_process(
@@ -194,6 +191,8 @@ def dump(move: str, pid: int, scope: Scope, directory: Path, mode: TransferMode)
                 str(pid),
                 "--images-dir",
                 f"{OWN_FILES}/{fds[0]}",
+                *([] if scope.has_descendants else ["--skip-children"]),
+                "--external-ttys",
                 "--leave-running",
                 "--network-lock=skip",
                 "--ghost-limit=64M",
@@ -228,6 +227,7 @@ def restore(directory: Path, pid: int, scope: Scope, *, lazy: bool = False) -> P
         "--images-dir",
         f"{OWN_FILES}/{IMAGES}",
         "--restore-detached",
+        "--restore-in-place",
         *(["--lazy-pages"] if lazy else frees),
         "--file-locks",
         "--tcp-established",

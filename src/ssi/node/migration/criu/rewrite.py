@@ -63,7 +63,6 @@ class FileType(enum.IntEnum):
     FIFO = 3
     UNIX = 5
     INOTIFY = 8
-    TTY = 11
     EXTERNAL = 16
     TIMER = 17
 
@@ -72,14 +71,12 @@ _DETAILS: Mapping[int, int] = {
     FileType.REGULAR: REGULAR,
     FileType.FIFO: 17,
     FileType.PIPE: 18,
-    FileType.TTY: 19,
     FileType.TIMER: 12,
     FileType.UNIX: 16,
 }
 _OWNER: Mapping[int, int] = {
     FileType.REGULAR: 5,
     FileType.PIPE: 4,
-    FileType.TTY: 4,
     FileType.UNIX: 9,
 }
 _NOBODY = Fields.of(dict.fromkeys(range(1, 6), 0)).dump()
@@ -87,7 +84,7 @@ _NOBODY = Fields.of(dict.fromkeys(range(1, 6), 0)).dump()
 _UNIX_FLAGS, _IS_ANOTHERS = 6, 1
 
 SET_AT = "clocks"
-"""A file next to the images with the time of their clock readings (native/criu/preload.c)."""
+"""A file next to the images with the time of their clock readings (native/criu/inplace.c)."""
 
 
 def _name_table(directory: Path, pid: int) -> str:
@@ -189,8 +186,6 @@ def make_external(directory: Path, entries: Collection[int]) -> None:
     for entry in edit(directory, "fdinfo-*.img"):
         if entry.number(FD_ID) in entries:
             entry.set(_FD_TYPE, FileType.EXTERNAL)
-    for name in ("tty-info.img", "tty.img", "tty-data.img"):
-        (directory / name).unlink(missing_ok=True)
 
 
 def copy_entry(entry: Fields, number: int) -> Fields:
@@ -210,14 +205,13 @@ def _is_anothers(entry: Fields) -> bool:
 
 
 def free_terminals(directory: Path, fds: Mapping[int, Collection[int]]) -> list[tuple[int, int]]:
-    """Have the plugin open each process's `fds`, which refer to other files after a restart.
+    """Return the file entries of each process's terminals `fds`, each with its descriptor.
 
-    Returns the file entries, each with its descriptor. Each standard descriptor gets its own entry,
+    The plugin opens other files for them at a restart. Each standard descriptor gets its own entry,
     because the three may refer to different files next time.
     """
     found = {pid: list_files(directory, pid) for pid in fds}
     wanted = sorted({(fd, found[pid][fd][0]) for pid in fds for fd in fds[pid]})
-    make_external(directory, {entry for _, entry in wanted})
     files = CriuImage(directory / "files.img")
     by_id = {entry.number(FILE_ID): entry for entry in files.entries}
     taken: dict[int, int] = {}

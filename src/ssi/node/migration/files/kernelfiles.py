@@ -122,7 +122,7 @@ def _has_offset(pid: int, fd: int) -> bool:
 
 
 def mark_in_images(pids: Collection[int], directory: Path) -> None:
-    """Have the preload library open these files, whose size and mode may differ on the target."""
+    """Have CRIU's plugin open these files, whose size and mode may differ on the target."""
     for entry in edit(directory, "files.img"):
         for file in entry.inner(REGULAR):
             if path := parse(os.fsdecode(file.text(NAME))):

@@ -3,7 +3,7 @@
 
 The target requests the locks before the source releases them. The restoring CRIU forks helpers,
 called *takers*, which share the process's descriptors and wait for the locks
-(native/criu/preload.c). The takers get the locks when the source releases them. If another process
+(native/criu/locks.c). The takers get the locks when the source releases them. If another process
 has waited longer, the migration is refused.
 """
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Rewrites CRIU's images so that the target finds files that have been unlinked or renamed.
 
-CRIU calls a file without any name a ghost file. The preload library keeps CRIU from copying such a
-file (native/criu/unlinked.c), and the image instead gives the handle by which the target opens the
+CRIU calls a file without any name a ghost file. The plugin keeps CRIU from copying such a file
+(native/criu/unlinked.c), and the image instead gives the handle by which the target opens the
 same file. The file exists while it is open on any node, and the frozen process keeps it open.
 
 If an unlinked file has another name, CRIU adds a link to it, but that link is gone before the

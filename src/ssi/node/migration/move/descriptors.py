@@ -46,7 +46,7 @@ from ssi.node.process.local.remedies import Remedy
 from ssi.node.process.table.bodies import FD_MASK
 from ssi.node.process.table.location import Locator
 
-STAYS = frozenset({FileType.TTY, FileType.FIFO, FileType.EXTERNAL})
+STAYS = frozenset({FileType.FIFO, FileType.EXTERNAL})
 """Files of these types stay with the ghost, where the process was started."""
 STAYS_SHARED = frozenset({FileType.PIPE, FileType.UNIX, FileType.REGULAR})
 """Pipes and sockets stay if another process has the pipe or the socket's peer open.

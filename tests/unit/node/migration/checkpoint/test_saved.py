@@ -269,20 +269,20 @@ def put(path: Path, *entries: Fields) -> None:
 
 
 def test_each_standard_descriptor_gets_its_own_entry(tmp_path: Path) -> None:
-    tty = message(_1=FileType.TTY, _2=3, _19=message(_1=3, _4=message(_1=1)))
+    external = FileType.EXTERNAL
+    tty = message(_1=external, _2=3, _15=message(_1=3, _5=message(_1=1)))
     plain = message(_1=FileType.REGULAR, _2=4, _3=message(_1=4))
     put(tmp_path / "files.img", tty, plain)
     numbers = {0: 3, 1: 3, 2: 3, 5: 3, 6: 4}
     put(
         tmp_path / "fdinfo-2.img",
         *(
-            message(_1=entry, _2=0, _3=FileType.REGULAR if entry == 4 else FileType.TTY, _4=fd)
+            message(_1=entry, _2=0, _3=FileType.REGULAR if entry == 4 else external, _4=fd)
             for fd, entry in numbers.items()
         ),
     )
     put(tmp_path / "ids-7.img", message(_2=2))
     assert rewrite.free_terminals(tmp_path, {7: [0, 1, 2, 5]}) == [(3, 0), (5, 1), (6, 2)]
-    external = FileType.EXTERNAL
     assert list_files(tmp_path, 7) == {
         0: (3, external),
         1: (5, external),

@@ -44,13 +44,13 @@ def core() -> Fields:
 def test_files_are_found_by_descriptor(tmp_path: Path) -> None:
     write(
         tmp_path / "fdinfo-2.img",
-        message(_1=5, _2=0, _3=FileType.TTY, _4=0),
-        message(_1=5, _2=0, _3=FileType.TTY, _4=1),
+        message(_1=5, _2=0, _3=FileType.PIPE, _4=0),
+        message(_1=5, _2=0, _3=FileType.PIPE, _4=1),
         message(_1=6, _2=0, _3=FileType.REGULAR, _4=7),
     )
     assert list_files(tmp_path) == {
-        0: (5, FileType.TTY),
-        1: (5, FileType.TTY),
+        0: (5, FileType.PIPE),
+        1: (5, FileType.PIPE),
         7: (6, FileType.REGULAR),
     }
 
@@ -59,27 +59,25 @@ def test_files_that_stay_are_the_plugins(tmp_path: Path) -> None:
     owner = message(_1=77)
     regular = message(_1=FileType.REGULAR, _2=1, _3=message(_1=1, _5=owner))
     pipe = message(_1=FileType.PIPE, _2=2, _18=message(_1=2, _2=99, _4=owner))
-    tty = message(_1=FileType.TTY, _2=3, _19=message(_1=3, _4=owner))
+    other = message(_1=FileType.REGULAR, _2=3, _3=message(_1=3, _5=owner))
     ours = message(_1=FileType.EXTERNAL, _2=4, _15=message(_1=4, _5=owner))
-    write(tmp_path / "files.img", regular, pipe, tty, ours)
+    write(tmp_path / "files.img", regular, pipe, other, ours)
     write(
         tmp_path / "fdinfo-2.img",
         message(_1=1, _2=0, _3=FileType.REGULAR, _4=9),
         message(_1=2, _2=0, _3=FileType.PIPE, _4=1),
-        message(_1=3, _2=0, _3=FileType.TTY, _4=0),
+        message(_1=3, _2=0, _3=FileType.REGULAR, _4=0),
     )
-    write(tmp_path / "tty-info.img")
     rewrite.make_external(tmp_path, {2, 3, 4})
     files = {entry.number(2): entry for entry in CriuImage(tmp_path / "files.img").entries}
     assert files[1].dump() == regular.dump()
     assert files[4].dump() == ours.dump()
-    for number, details in (2, 18), (3, 19):
+    for number, details in (2, 18), (3, 3):
         assert files[number].number(1) == FileType.EXTERNAL
         assert not files[number].has(details)
         assert files[number].text(15) == message(_1=number, _5=owner).dump()
     kinds = {fd: kind for fd, (_, kind) in list_files(tmp_path).items()}
     assert kinds == {9: FileType.REGULAR, 1: FileType.EXTERNAL, 0: FileType.EXTERNAL}
-    assert not (tmp_path / "tty-info.img").exists()
 
 
 def test_half_a_pair_is_the_plugins_and_the_other_half_nobodys(tmp_path: Path) -> None:

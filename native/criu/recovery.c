@@ -1,0 +1,174 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+#define _GNU_SOURCE
+#include "recovery.h"
+
+#include <errno.h>
+#include <grp.h>
+#include <inttypes.h>
+#include <limits.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "client.h"
+#include "inplace.h"
+#include "proc.h"
+
+#define LAUNCHER "/usr/lib/ssi/launcher"
+
+enum { DECIMAL = 10, HIGH = 100 };
+/* For how long a process that fails may take to be a ghost. */
+enum { BACK_STEPS = 250, BACK_STEP_NS = 20000000 };
+
+static bool is_place(pid_t pid)
+{
+	const char *place = getenv(MOVE_PLACE);
+
+	return place && strtol(place, NULL, DECIMAL) == pid;
+}
+
+/* Returns to the IDs, nice value and limits with which homecoming started (describe_user). */
+static bool take_user(const char *words)
+{
+	static gid_t groups[NGROUPS_MAX]; // NOLINT
+	uintmax_t numbers[3 + 2 * RLIM_NLIMITS];
+	size_t count = 0;
+	char *end;
+
+	for (size_t i = 0; i < sizeof(numbers) / sizeof(*numbers); i++, words = end) {
+		numbers[i] = strtoumax(words, &end, DECIMAL);
+		if (end == words)
+			return false;
+	}
+	for (; count < NGROUPS_MAX && *words; count++, words = end)
+		groups[count] = (gid_t)strtoumax(words, &end, DECIMAL);
+	for (int which = 0; which < RLIM_NLIMITS; which++) {
+		const struct rlimit limit = { numbers[3 + 2 * which], numbers[4 + 2 * which] };
+
+		(void)setrlimit((__rlimit_resource_t)which, &limit);
+	}
+	return !setpriority(PRIO_PROCESS, 0, (int)numbers[2] + PRIO_MIN) && !setgroups(count, groups) &&
+	       !setresgid((gid_t)numbers[1], (gid_t)numbers[1], (gid_t)numbers[1]) &&
+	       !setresuid((uid_t)numbers[0], (uid_t)numbers[0], (uid_t)numbers[0]);
+}
+
+/* Takes back the ghost's descriptors, of which ssid has duplicates. */
+static bool take_kept(const char *variable)
+{
+	static struct answer answer;
+	const char *next = strchr(variable, '=');
+
+	(void)close_range(0, UINT_MAX, 0);
+	while (next && next[1] && next[1] != ';') {
+		char *end;
+		const int fd = (int)strtol(next + 1, &end, DECIMAL);
+
+		if (!ask_once(getenv(MOVE_VARIABLE), MOVE_KEPT, fd, &answer) || answer.fd < 0)
+			return false;
+		if (answer.fd == fd ? fcntl(fd, F_SETFD, 0) : dup2(answer.fd, fd) < 0 || close(answer.fd))
+			return false;
+		next = *end == ',' ? end : NULL;
+	}
+	return true;
+}
+
+/* Turns the task back into the ghost, as the process stays on the source; returns on failure. */
+static void be_ghost(void)
+{
+	static struct answer answer;
+	const char *user = getenv(MOVE_USER);
+	char *words[GHOST_ARGS], **variables;
+
+	if (!user || !ask_once(getenv(MOVE_VARIABLE), MOVE_BACK, 0, &answer) ||
+	    answer.packet.head.verdict != MOVE_GHOST)
+		return;
+	variables = unpack_argv(&answer, words, GHOST_ARGS);
+	if (!variables || !variables[0] || !take_kept(variables[0]))
+		return;
+	/* Otherwise the body would get the signals that CRIU's helpers have caused. */
+	forget_child_signals();
+	if (!chdir("/") && take_user(user))
+		(void)execve(GHOST_PROGRAM, words, variables);
+}
+
+/* Turns the task back into a parent proxy, which is a launcher (../launcher/launcher.c). */
+static void be_parent_proxy(void)
+{
+	static struct answer answer;
+	char program[] = LAUNCHER, word[] = "again";
+	char *words[] = { program, word, NULL }, *none[] = { NULL };
+
+	if (!ask_once(getenv(MOVE_VARIABLE), MOVE_BACK, 0, &answer) ||
+	    answer.packet.head.verdict != MOVE_PARENT_PROXY || dup2(answer.fd, HIGH) < 0)
+		return;
+	(void)close_range(0, HIGH - 1, 0);
+	(void)close_range(HIGH + 1, UINT_MAX, 0);
+	if (open("/dev/null", O_RDWR) == STDIN_FILENO && dup(STDIN_FILENO) == STDOUT_FILENO &&
+	    dup(STDIN_FILENO) == STDERR_FILENO && dup2(HIGH, STDERR_FILENO + 1) > 0 && !chdir("/") &&
+	    !setpriority(PRIO_PROCESS, 0, 0))
+		(void)execve(LAUNCHER, words, none);
+}
+
+/* The task exits, or unloads the plugin, only if its restore has failed. If it cannot recover, it dies of SIGKILL. */
+static void __attribute__((destructor)) end(void)
+{
+	if (!is_place(getpid()))
+		return;
+	be_ghost();
+	if (!getenv(MOVE_USER))
+		be_parent_proxy();
+	(void)kill(getpid(), SIGKILL);
+}
+
+static const int faults[] = { SIGSEGV, SIGBUS, SIGABRT, SIGFPE, SIGILL };
+
+static void on_fault(int number)
+{
+	end();
+	(void)signal(number, SIG_DFL);
+	(void)raise(number);
+}
+
+/* CRIU gives the restored process its own handlers later. */
+void catch_faults(void)
+{
+	sigset_t set;
+
+	if (!is_place(getpid()))
+		return;
+	sigemptyset(&set);
+	for (size_t i = 0; i < sizeof(faults) / sizeof(*faults); i++) {
+		(void)signal(faults[i], on_fault);
+		sigaddset(&set, faults[i]);
+	}
+	/* A ghost has all signals blocked. */
+	(void)sigprocmask(SIG_UNBLOCK, &set, NULL);
+}
+
+/* Returns whether a failing process soon executes another program or ends. */
+static bool has_gone_back(pid_t pid)
+{
+	const struct timespec step = { .tv_nsec = BACK_STEP_NS };
+	struct stat own, its;
+	char path[PATH_MAX];
+
+	(void)snprintf(path, sizeof(path), REAL_PROC "/%d/exe", pid);
+	if (stat(REAL_PROC "/self/exe", &own))
+		return false;
+	for (int i = 0; i < BACK_STEPS; i++) {
+		if (stat(path, &its) || own.st_ino != its.st_ino || own.st_dev != its.st_dev)
+			return true;
+		(void)nanosleep(&step, NULL);
+	}
+	return false;
+}
+
+int await_recovery(pid_t pid)
+{
+	return is_place(pid) && has_gone_back(pid) ? 0 : -ENOTSUP;
+}
