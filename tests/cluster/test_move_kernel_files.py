@@ -73,3 +73,18 @@ print("start of the stack:", os.read(fd, 999).split()[27].decode())
     job.run(1, f"migrate --tree 3 {job.pid}")
     job.finish(1)
     trio.run(3, "kill", other)
+
+
+def test_a_file_with_a_name_from_proc_is_an_ordinary_file(trio):
+    script = """
+    cd /root
+    setsid sleep 100 </dev/null >children 2>mountinfo &
+    until [ "$(cat /proc/$!/comm)" = sleep ]; do sleep 0.1; done
+    pid=$!
+    checkpoint -k $pid named && wait $pid
+    restart named &
+    until [ "$(cat /proc/$pid/comm 2>&1)" = sleep ]; do kill -0 $! || exit; sleep 0.1; done
+    readlink /proc/$pid/fd/[12]
+    kill $pid
+    """
+    assert trio.run(1, "sh", "-c", script).split() == ["/root/children", "/root/mountinfo"]

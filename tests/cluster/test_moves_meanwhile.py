@@ -36,6 +36,8 @@ CASES = [
     ("replaced_file", "dumped", r".*its file /root/\S+ was renamed or removed .*\nnode1 b'old'"),
     ("passing_descriptor", "begun", "moved\nnode2 goes on"),
     ("late_fork", "begun", r"descriptor \d+ is a TCP socket that process \d+ also .*\nnode1 True"),
+    ("refused_wait", "begun", r"descriptor \d+ is .*\nnode1 blocks 0"),
+    ("late_terminal", "", "moved\nnode2 5 b'hello'"),
     (
         "event",
         "dumped",

@@ -217,6 +217,37 @@ def late_fork():
     print(child.step())
 
 
+def refused_wait():
+    def steps():
+        waiter = threading.Thread(target=select.epoll().poll, daemon=True)
+        waiter.start()
+        yield
+        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW):
+            yield
+            status = Path(f"/run/ssi/proc/{waiter.native_id}/status").read_text().split()
+            yield f"blocks {int(status[status.index('SigBlk:') + 1], 16)}"
+
+    child = Child(steps())
+    child.move(child.step)
+    print(child.step())
+
+
+def late_terminal():
+    resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
+    *_, (master, terminal) = (os.openpty() for _ in range(1002))
+
+    def steps():
+        for fd in map(int, os.listdir("/run/ssi/proc/self/fd")):
+            if fd != terminal and os.isatty(fd):
+                os.close(fd)
+        yield
+        yield os.write(terminal, b"hello")
+
+    child = Child(steps())
+    child.move()
+    print(child.step(), os.read(master, 5))
+
+
 def event():
     def steps():
         fd = libc.inotify_init()
