@@ -49,7 +49,7 @@ help:
 	@echo '                    then the long repetitions of single tests, unless REPETITIONS=no'
 	@echo 'make fuzz           the frames of porter, switch and launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
 	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench; ONLY=size writes bench/sizes.md'
-	@echo 'make reference      rewrite the generated pages of docs/reference'
+	@echo 'make reference      rewrite the generated files: pages of docs/reference, and the kernel interface'
 	@echo 'make docs           build the manual as a site, in build/html; any warning is an error'
 	@echo 'make install        to PREFIX ($(PREFIX)); make uninstall removes it again'
 	@echo 'make package        a wheel, a Debian package and the images for SSI_IMAGES, in $(DIST)'
@@ -91,6 +91,7 @@ demo: setup
 	$(PYTHON) examples/demo.py
 
 reference: $(STAMP)
+	PYTHONPATH=src $(VENV)/bin/python -P tools/kernel_interface.py .
 	PYTHONPATH=src $(VENV)/bin/python -P tools/reference.py docs/reference
 
 docs: $(STAMP)

@@ -159,7 +159,7 @@ int change_roles(void)
 		const pid_t other = fork();
 
 		if (other) {
-			(void)prctl(SKIP_REAPERS, 0UL, 0UL, 0UL, 0UL);
+			(void)prctl(SSI_PR_SKIP_REAPERS, 0UL, 0UL, 0UL, 0UL);
 			_exit(other < 0);
 		}
 		/* CRIU gets its own session: otherwise an unreaped CRIU would keep the PID of the

@@ -13,9 +13,7 @@
 
 #include "client.h"
 #include "../lib/closed.h"
-
-/* image/kernel/patches/unix-rebind.patch */
-#define SIOCUNIXREBIND (SIOCPROTOPRIVATE + 4)
+#include "../lib/kernel.h"
 
 enum { MOST_WORDS = 4 };
 
@@ -89,10 +87,7 @@ static ino_t find_inode(int fd)
 int rebind(int fd, const struct sockaddr_un *address)
 {
 	CLOSED int file = -1;
-	struct {
-		int fd;
-		char path[sizeof(address->sun_path)];
-	} to;
+	struct ssi_unix_rebind to;
 
 	if (!is_tree())
 		return -ENOTSUP;
@@ -107,7 +102,7 @@ int rebind(int fd, const struct sockaddr_un *address)
 	server.user = (uid_t)strtoul(words[0], NULL, 10);
 	server.group = (gid_t)strtoul(words[1], NULL, 10);
 	memcpy(to.path, address->sun_path, sizeof(to.path));
-	return ioctl(fd, SIOCUNIXREBIND, &to);
+	return ioctl(fd, kernel_number(SSI_UNIX_REBIND), &to);
 }
 
 int listen_as_server(int fd, int backlog)

@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "../lib/closed.h"
+#include "../lib/kernel.h"
 
 /*
  * A path that represents such a file, with its handle in hexadecimal digits (src/ssi/node/migration/files/unlinked.py).
@@ -24,7 +25,6 @@
 
 enum {
 	ROOT_KIND = 0x01161970, /* GFS2, to statfs() */
-	UNLINKED = 12,		/* a handle's type: image/kernel/patches/gfs2-open-unlinked.patch */
 	MOST_HANDLE = 64,
 	TRIES = 1000,
 	AGAIN_US = 10000,
@@ -40,7 +40,7 @@ int open_by_handle(const char *path, int flags)
 	union {
 		struct file_handle head;
 		unsigned char room[sizeof(struct file_handle) + MOST_HANDLE];
-	} handle = { .head.handle_type = UNLINKED };
+	} handle = { .head.handle_type = (int)kernel_number(SSI_GFS2_UNLINKED_FH) };
 	const char *digits = path + sizeof(BY_HANDLE) - 1;
 	const size_t length = strspn(digits, "0123456789abcdef");
 	const int creating = O_TMPFILE | O_CREAT | O_EXCL | O_TRUNC;

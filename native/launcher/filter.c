@@ -27,7 +27,7 @@ enum { FILTER_NO_SIGNAL = 0 };
 /* Returns the action that holds a call only if its first or second argument refers to a ghost. */
 static uint32_t hold_for_ghost(uint32_t argument)
 {
-	return kernel_knows_ghosts() ? SECCOMP_RET_USER_NOTIF | 0x5510 | argument : SECCOMP_RET_ALLOW;
+	return kernel_knows_ghosts() ? SECCOMP_RET_USER_NOTIF | SSI_SECCOMP_IF_GHOST | argument : SECCOMP_RET_ALLOW;
 }
 
 /* Whether a ghost's kernel has the right answer to a call that sends no signal. */
@@ -35,12 +35,6 @@ static bool suits_ghost(uint32_t number)
 {
 	return number == __NR_getpgid || number == __NR_getsid || number == __NR_pidfd_open;
 }
-
-/*
- * The bits of an identifier that give an IPC object's node and boot (kernel.ipc_range,
- * src/ssi/node/objects/ipc/homes.py).
- */
-enum { IPC_RANGE_SHIFT = 14, IPC_RANGES = 0x3ff };
 
 /* Each entry has a system call, and the indexes of its PID and signal arguments. */
 static const struct filter_call {
@@ -96,8 +90,8 @@ static void filter_ipc(struct sock_filter *code, uint32_t range)
 		/* 13: a key */ FILTER_LOAD(args[0]),
 		/* 14 */ FILTER_IF(BPF_JEQ, 0, 3, 4), /* IPC_PRIVATE */
 		/* 15: an identifier */ FILTER_LOAD(args[0]),
-		/* 16 */ BPF_STMT(BPF_ALU | BPF_AND | BPF_K, IPC_RANGES << IPC_RANGE_SHIFT),
-		/* 17 */ FILTER_IF(BPF_JEQ, range << IPC_RANGE_SHIFT, 0, 1),
+		/* 16 */ BPF_STMT(BPF_ALU | BPF_AND | BPF_K, (SSI_IPC_RANGES - 1) << SSI_IPC_RANGE_SHIFT),
+		/* 17 */ FILTER_IF(BPF_JEQ, range << SSI_IPC_RANGE_SHIFT, 0, 1),
 		/* 18 */ FILTER_RETURN(SECCOMP_RET_ALLOW),
 		/* 19 */ FILTER_RETURN(SECCOMP_RET_USER_NOTIF),
 	};

@@ -245,7 +245,7 @@ static int take_place(const struct launcher_start *start)
 	const unsigned long session = start->flags & LAUNCHER_SESSION;
 
 	if (start->flags & LAUNCHER_SUBSTITUTE)
-		return prctl(SUBSTITUTE, (unsigned long)start->group, session, 0UL, 0UL);
+		return prctl(SSI_PR_SUBSTITUTE, (unsigned long)start->group, session, 0UL, 0UL);
 	if (session && setsid() < 0)
 		return -1;
 	if (start->group >= 0 && !session)
@@ -257,9 +257,9 @@ static int take_place(const struct launcher_start *start)
 static void show_origin(const struct launcher_start *start)
 {
 	if (start->start_ns)
-		(void)prctl(SHOW_START, (unsigned long)getpid(), (unsigned long)start->start_ns, 0UL, 0UL);
+		(void)prctl(SSI_PR_SHOW_START, (unsigned long)getpid(), (unsigned long)start->start_ns, 0UL, 0UL);
 	if (start->parent)
-		(void)prctl(SHOW_PARENT, (unsigned long)getpid(), (unsigned long)start->parent, 0UL, 0UL);
+		(void)prctl(SSI_PR_SHOW_PARENT, (unsigned long)getpid(), (unsigned long)start->parent, 0UL, 0UL);
 }
 
 /* Makes a mount namespace in which only /dev differs: other mounts follow the first namespace. */

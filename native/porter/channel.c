@@ -330,28 +330,24 @@ static bool prepare_control(struct frame *head, const struct fuse_in_header *req
 /* Message queue operations are ioctls that no process can issue (mqueue-elsewhere.patch). */
 static size_t prepare_queue(struct frame *head, const struct fuse_in_header *request)
 {
-	enum { SEND = 1, RECEIVE = 2, GETATTR = 3 };
 	const struct fuse_ioctl_in *in = (const void *)(request + 1);
-	struct {
-		int64_t seconds;
-		uint32_t rest, priority;
-	} words;
+	struct ssi_mq_call words;
 
 	memcpy(&words, in + 1, sizeof(words));
-	head->offset = words.seconds;
-	head->size = words.rest;
+	head->offset = words.sec;
+	head->size = words.nsec;
 	head->flags = in->flags & O_NONBLOCK ? FLAG_NONBLOCK : 0;
 	switch (in->cmd) {
-	case SEND:
+	case SSI_MQ_SEND:
 		head->operation = OPERATION_SEND;
 		head->value = words.priority;
 		head->length = in->in_size - (uint32_t)sizeof(words);
 		break;
-	case RECEIVE:
+	case SSI_MQ_RECEIVE:
 		head->operation = OPERATION_RECEIVE;
 		head->value = (uint32_t)in->arg;
 		break;
-	case GETATTR:
+	case SSI_MQ_GETATTR:
 		head->operation = OPERATION_GETATTR;
 		break;
 	default:

@@ -8,7 +8,7 @@
 #include "porter.h"
 
 /* While both sides are open, open() does not block, and a new reader has seen a writer. */
-static int open_standing(int root, const struct file_name *name, int flags)
+static int open_standing(int root, const struct ssi_file_handle *name, int flags)
 {
 	const int both = open_name(root, name, O_RDWR | O_NONBLOCK);
 	int fd;
@@ -23,7 +23,7 @@ static int open_standing(int root, const struct file_name *name, int flags)
 /* Opens the FIFO in a worker, as the open may block for ever. */
 static struct outcome open_fifo(const struct call *call, int root, bool waits)
 {
-	struct file_name name;
+	struct ssi_file_handle name;
 	int fd;
 
 	(void)waits;
@@ -37,14 +37,14 @@ static void take(struct call *call, int fd)
 {
 	struct end like = { .kind = KIND_FIFO, .owner = call->head.owner, .fd = fd };
 
-	like.told = sizeof(struct file_name);
+	like.told = sizeof(struct ssi_file_handle);
 	like.more = copy_of(call->data, like.told);
 	answer(call, (int64_t)add_end(like)->number, NULL, 0);
 }
 
 static void attempt(struct call *call)
 {
-	struct file_name name;
+	struct ssi_file_handle name;
 
 	if (call->head.operation != OPERATION_OPEN) {
 		attempt_on(call, call->end->fd);

@@ -6,6 +6,7 @@
 #ifndef SSI_FRAME_H
 #define SSI_FRAME_H
 
+#include <linux/ssi.h>
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -112,7 +113,7 @@ enum frame_operation {
 
 	/* Connections by named Unix sockets, for ssid; `end` is the connection's id; value: enum
 	 * unix_role (unix.h). */
-	OPERATION_CONNECT = 48, /* data: struct unix_connect, struct file_name, struct unix_bound,
+	OPERATION_CONNECT = 48, /* data: struct unix_connect, struct ssi_file_handle, struct ssi_unix_bound,
 				 * groups. For a client of another node; returns the server's IDs
 				 * (struct unix_peer, groups) */
 	OPERATION_LISTEN = 49,	/* with the connection to the other I/O proxy; data: struct unix_connect, struct
@@ -210,8 +211,9 @@ enum frame_ipc { IPC_SEMAPHORES = 0, IPC_QUEUE = 1, IPC_MEMORY = 2, IPC_ANY = 3 
 
 #define FRAME_IPC(kind, id) ((uint64_t)(kind) << 32 | (uint32_t)(id))
 /* The handle of a whole range (../launcher/filter.h), given the handle of an object in the range. */
-#define FRAME_IPC_RANGE(handle) \
-	(((handle) & (uint64_t)0xff << 56) | FRAME_IPC(IPC_ANY, (uint32_t)(handle) >> 14 & 0x3ff))
+#define FRAME_IPC_RANGE(handle)              \
+	(((handle) & (uint64_t)0xff << 56) | \
+	 FRAME_IPC(IPC_ANY, (uint32_t)(handle) >> SSI_IPC_RANGE_SHIFT & (SSI_IPC_RANGES - 1)))
 
 struct frame_hello {
 	uint32_t version, owner;
@@ -222,14 +224,5 @@ struct frame_peer {
 	uint32_t owner, address;			      /* IPv4, of the network's byte order */
 	unsigned char ours[FRAME_TOKEN], theirs[FRAME_TOKEN]; /* credentials to send and to expect */
 };
-
-/*
- * A file of the root file system by its handle, as the kernel has it in FUSE_OPEN
- * (image/kernel/patches/cuse-foreign.patch).
- */
-struct file_name {
-	uint32_t type, words;
-	uint32_t handle[8];
-} __attribute__((packed));
 
 #endif

@@ -6,6 +6,7 @@
  * that uses SEM_UNDO has an I/O helper, which owns the adjustments. The kernel applies them when the helper exits.
  */
 #include "porter.h"
+#include "../lib/kernel.h"
 
 #include <linux/msg.h>
 #include <linux/sem.h>
@@ -17,7 +18,6 @@ enum {
 	MOST_TEXT = 64 * 1024,
 	SHORT_TEXT = 256,
 	MOST_SEMAPHORES = 4000, /* of a set in a replica */
-	GET_UNDO = 21,		/* image/kernel/patches/sem-undo-sums.patch */
 };
 
 /* A replica after its header: this structure, then messages or values, then answers. */
@@ -354,7 +354,7 @@ static bool save_undo(int id, struct about *about, struct value *values)
 		const struct undo undo = { .owner = end->owner, .pid = (uint32_t)end->number };
 		bool has_some = false;
 
-		if (syscall(SYS_semctl, id, end->holder, GET_UNDO, known))
+		if (syscall(SYS_semctl, id, end->holder, kernel_number(SSI_GETUNDO), known))
 			return false;
 		for (uint32_t i = 0; i < about->count; i++) {
 			values[i].undo -= its[i];
@@ -377,7 +377,7 @@ static bool save_semaphores(int id, struct about *about)
 	struct semid64_ds set = { 0 };
 
 	if (syscall(SYS_semctl, id, 0, IPC_STAT, &set) || set.sem_nsems > MOST_SEMAPHORES ||
-	    syscall(SYS_semctl, id, 0, GET_UNDO, known))
+	    syscall(SYS_semctl, id, 0, kernel_number(SSI_GETUNDO), known))
 		return false;
 	about->count = (uint32_t)set.sem_nsems;
 	for (uint32_t i = 0; i < about->count; i++)

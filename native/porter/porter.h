@@ -342,7 +342,7 @@ bool use_capabilities(uint64_t capabilities);
 /* -- where files are: root.c ---------------------------------------------------------------------- */
 
 /* Opens a file by its handle, given any file of the same mount. */
-int open_name(int mount, const struct file_name *name, int flags);
+int open_name(int mount, const struct ssi_file_handle *name, int flags);
 /* In a child: opens directories of the user environment; false and errno if a directory is missing. */
 bool open_directories(const char *const *paths, int *fds, size_t count);
 

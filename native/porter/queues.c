@@ -21,17 +21,6 @@ enum {
 	QUEUE_BITS = 56, /* of a queue's id or an end's number */
 };
 
-/* image/kernel/patches/mqueue-elsewhere.patch */
-struct mqueue_look {
-	uint64_t room;
-	uint32_t size;
-	uint32_t waiting, messages;
-	uint32_t notified;
-};
-
-#define MQUEUE_LOOK _IOWR('q', 1, struct mqueue_look)
-#define MQUEUE_SHARE _IO('q', 2)
-
 /* A queue opened for other nodes. The entry lasts while the queue has a name or an end. */
 struct queue {
 	struct queue *next;
@@ -54,10 +43,6 @@ struct about {
 	uint32_t mode, uid, gid;
 	uint32_t most, size; /* messages, and bytes of each */
 	uint32_t messages, ends, spare;
-};
-
-struct message {
-	uint32_t priority, length;
 };
 
 enum noted { NOT_NOTIFIED = 0, TO_NOTIFY = 1, NOTIFIED = 2 };
@@ -89,7 +74,7 @@ static struct queue *add_queue(int fd, uint64_t id, const char *name)
 	struct queue queue = { .next = queues, .id = id, .fd = fcntl(fd, F_DUPFD_CLOEXEC, 0) };
 	struct stat file;
 
-	if (queue.fd < 0 || fstat(fd, &file) || ioctl(queue.fd, MQUEUE_SHARE, 1)) {
+	if (queue.fd < 0 || fstat(fd, &file) || ioctl(queue.fd, SSI_MQ_SHARE, 1)) {
 		close_one(queue.fd);
 		return NULL;
 	}
@@ -120,7 +105,7 @@ static bool tidy(struct queue *queue)
 	if (is_open(queue) || !is_removed(queue))
 		return false;
 	take_out(queues, queue);
-	(void)ioctl(queue->fd, MQUEUE_SHARE, 0);
+	(void)ioctl(queue->fd, SSI_MQ_SHARE, 0);
 	close(queue->fd);
 	retire(queue);
 	return true;
@@ -209,17 +194,16 @@ static void open_queue(struct call *call)
 		result = queue ? 0 : -ENOMEM;
 	}
 	if (queue) {
-		/* In the kernel's layout (mqueue-elsewhere.patch). */
-		const uint32_t about[] = {
-			file.st_mode,
-			file.st_uid,
-			file.st_gid,
-			(uint32_t)attributes.mq_msgsize,
+		const struct ssi_mq_opened about = {
+			.mode = file.st_mode,
+			.uid = file.st_uid,
+			.gid = file.st_gid,
+			.size = (uint32_t)attributes.mq_msgsize,
 		};
 		const uint64_t number = make_number(QUEUE_BITS);
 
 		(void)add_opened(queue, fd, call->head.owner, number, call->head.value);
-		answer(call, (int64_t)number, about, sizeof(about));
+		answer(call, (int64_t)number, &about, sizeof(about));
 		return;
 	}
 	close_one(fd);
@@ -389,7 +373,7 @@ static bool save_ends(const struct queue *queue, uint32_t notified, uint32_t *co
 static enum saying describe(uint64_t object)
 {
 	static unsigned char room[MOST_KEPT];
-	struct mqueue_look look = { .room = (uintptr_t)room, .size = sizeof(room) };
+	struct ssi_mq_look look = { .room = (uintptr_t)room, .size = sizeof(room) };
 	const struct queue *queue = find_queue(object, 0);
 	struct mq_attr attributes = { 0 };
 	struct about about = { 0 };
@@ -407,7 +391,7 @@ static enum saying describe(uint64_t object)
 	save_name(is_removed(queue) ? "" : queue->name);
 	place = saved_length;
 	(void)save(&about, sizeof(about));
-	got = ioctl(queue->fd, MQUEUE_LOOK, &look);
+	got = ioctl(queue->fd, SSI_MQ_LOOK, &look);
 	before = look.waiting * sizeof(uint32_t);
 	about.messages = look.messages;
 	if (got < 0 || !save(room + before, (size_t)got - before) || !save_ends(queue, look.notified, &about.ends))
@@ -433,7 +417,7 @@ static void look_at(struct call *call)
 static bool make_messages(int fd, uint32_t count, struct reader *from)
 {
 	const struct timespec at_once = { 0 }; /* a full queue must not block the I/O proxy */
-	struct message one;
+	struct ssi_mq_message one;
 
 	for (uint32_t i = 0; i < count; i++) {
 		const void *data = take_saved(from, &one, sizeof(one)) ? take_saved(from, NULL, one.length) : NULL;

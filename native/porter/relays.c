@@ -21,7 +21,6 @@ enum {
 	NUMBER_SHIFT = 26,
 	RELAY_MASK = (1 << 24) - 1,
 	MOST_MOVE = 32,
-	SHUT_AS_CLOSED = 0x551, /* image/kernel/patches/unix-forwarder.patch */
 };
 
 /* Set in the numbers of relays' requests: the kernel's numbers are never so high. */
@@ -407,9 +406,9 @@ static void pass_on_ends(struct relay *relay)
 		return;
 	/* The relay stays open for the last datagrams of a closed socket. */
 	if (has(relay, FAR_GONE))
-		(void)shutdown(relay->near, SHUT_AS_CLOSED);
+		(void)shutdown(relay->near, SSI_SHUT_AS_CLOSED);
 	if (has(relay, IN_BROKEN) && !has(relay, FAR_ENDED) && !relay->read_shut)
-		relay->read_shut = notify_far(relay, is_gone(relay) ? SHUT_AS_CLOSED : SHUT_RD);
+		relay->read_shut = notify_far(relay, is_gone(relay) ? SSI_SHUT_AS_CLOSED : SHUT_RD);
 	if (has(relay, NEAR_ENDED) && !is_datagram(relay) && !has(relay, OUT_SHUT | OUT_BROKEN) &&
 	    !length_of(&relay->out) && notify_far(relay, SHUT_WR))
 		relay->saved.flags |= OUT_SHUT;

@@ -4,7 +4,7 @@
 
 #include <sched.h>
 
-int open_name(int mount, const struct file_name *name, int flags)
+int open_name(int mount, const struct ssi_file_handle *name, int flags)
 {
 	union {
 		struct file_handle head;

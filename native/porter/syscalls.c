@@ -7,6 +7,7 @@
  * into a file in RAM, where the next I/O proxy finds the unfinished ones.
  */
 #include "requests.h"
+#include "../lib/kernel.h"
 
 #include <linux/msg.h>
 #include <linux/seccomp.h>
@@ -18,7 +19,6 @@
 
 #define HELD "/run/ssi/calls"
 #define UNDOERS "/run/ssi/undo" /* ssi.node.objects.ipc.undoers reads there */
-#define IS_SIGNALLED 0x40082105 /* image/kernel/patches/seccomp-tell-signals.patch */
 
 enum {
 	SLOTS = 1024, /* so many calls may be under way; more wait in the kernel */
@@ -473,7 +473,7 @@ static void on_signal(void *what, short events)
 
 		if (request->state != REQUEST_SYSCALL)
 			continue;
-		is_signalled = ioctl(listener, IS_SIGNALLED, &request->unique);
+		is_signalled = ioctl(listener, kernel_number(SSI_SECCOMP_SIGNALLED), &request->unique);
 		if (is_signalled > 0 || (is_signalled < 0 && errno == ENOENT))
 			cancel_request(request);
 	}

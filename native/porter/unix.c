@@ -8,6 +8,7 @@
  * mount namespace. Each I/O proxy creates its socket with the user and PID of the process on the other node.
  */
 #include "links.h"
+#include "../lib/kernel.h"
 
 #include <grp.h>
 #include <linux/sched.h>
@@ -19,13 +20,9 @@
 #include <sys/un.h>
 #include <sys/wait.h>
 
-#define SIOCUNIXPID (0x89E0 + 1)   /* image/kernel/patches/unix-elsewhere.patch */
-#define SIOCUNIXFILES (0x89E0 + 2) /* image/kernel/patches/unix-forwarder.patch */
-#define SIOCUNIXNAME (0x89E0 + 3)  /* image/kernel/patches/unix-elsewhere.patch */
-
 enum {
 	MOST_GROUPS = 1024,
-	OF_CONNECT = sizeof(struct file_name) + sizeof(struct unix_bound),
+	OF_CONNECT = sizeof(struct ssi_file_handle) + sizeof(struct ssi_unix_bound),
 	TICK_MS = 5000,
 	MOST_TICKS = 60,  /* for which a proxy waits for a living client */
 	NUMBER_BITS = 47, /* of the unguessable number of a link's first stream */
@@ -132,7 +129,7 @@ static void set_pid(int fd, pid_t pid)
 	child = (pid_t)syscall(__NR_clone3, &args, sizeof(args));
 	if (!child)
 		_exit(0);
-	(void)ioctl(fd, SIOCUNIXPID, (long)pid);
+	(void)ioctl(fd, kernel_number(SSI_UNIX_PID), (long)pid);
 	if (child > 0)
 		(void)waitpid(child, NULL, __WALL);
 }
@@ -145,7 +142,7 @@ static int make_socket(const struct unix_connect *options)
 	if (fd < 0)
 		return -1;
 	(void)setsockopt(fd, SOL_SOCKET, SO_PASSRIGHTS, &none, sizeof(none));
-	(void)ioctl(fd, SIOCUNIXFILES, (long)porter_root);
+	(void)ioctl(fd, kernel_number(SSI_UNIX_FILES), (long)porter_root);
 	set_pid(fd, options->pid);
 	return fd;
 }
@@ -157,13 +154,13 @@ static int connect_as(const struct unix_connect *options, const unsigned char *d
 {
 	struct sockaddr_un address = { .sun_family = AF_UNIX };
 	const int fd = make_socket(options);
-	struct unix_bound bound;
-	struct file_name file;
+	struct ssi_unix_bound bound;
+	struct ssi_file_handle file;
 	int found;
 
 	memcpy(&file, data, sizeof(file));
 	memcpy(&bound, data + sizeof(file), sizeof(bound));
-	if (fd < 0 || (bound.file && ioctl(fd, SIOCUNIXNAME, &bound)))
+	if (fd < 0 || (bound.file && ioctl(fd, kernel_number(SSI_UNIX_NAME), &bound)))
 		return -1;
 	found = open_name(porter_root, &file, O_PATH | O_CLOEXEC);
 	if (found < 0) {
@@ -226,7 +223,7 @@ static void look_later(void)
 static int bind_as(const struct unix_connect *options, const unsigned char *groups, int fd)
 {
 	struct sockaddr_un address = { .sun_family = AF_UNIX };
-	const int length = snprintf(address.sun_path + 1, sizeof(address.sun_path) - 1, "ssi.%016llx",
+	const int length = snprintf(address.sun_path + 1, sizeof(address.sun_path) - 1, SSI_UNIX_PROXY_NAME,
 				    (unsigned long long)options->number);
 	const socklen_t size = (socklen_t)offsetof(struct sockaddr_un, sun_path) + 1 + (socklen_t)length;
 	const int told = 1;
@@ -362,7 +359,7 @@ static void begin_link(struct call *call)
 	const bool connects = call->head.operation == OPERATION_CONNECT;
 	const size_t before = sizeof(struct unix_connect) + (connects ? OF_CONNECT : sizeof(struct unix_client));
 	struct unix_connect options = { 0 };
-	struct file_name file = { 0 };
+	struct ssi_file_handle file = { 0 };
 
 	if (call->length >= before)
 		memcpy(&options, call->data, sizeof(options));

@@ -24,12 +24,6 @@ struct unix_connect {
 	uint32_t uid, gid, groups;
 } __attribute__((packed));
 
-/* The file to which the client's socket is bound, or 0 (image/kernel/patches/unix-elsewhere.patch). */
-struct unix_bound {
-	uint64_t file;
-	char path[108];
-} __attribute__((packed));
-
 /* The only client that the I/O proxy accepts. */
 struct unix_client {
 	int32_t pid;
@@ -68,7 +62,7 @@ struct unix_passed {
 	uint32_t flags;	     /* of open() */
 	int64_t offset;
 	uint32_t in_memory; /* the file is in /dev/shm */
-	struct file_name file;
+	struct ssi_file_handle file;
 } __attribute__((packed));
 
 #endif

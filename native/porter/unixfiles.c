@@ -5,6 +5,7 @@
  * delays only the opener and not the I/O proxy's other traffic.
  */
 #include "links.h"
+#include "../lib/kernel.h"
 
 #include <linux/openat2.h>
 #include <sys/prctl.h>
@@ -14,7 +15,6 @@
 #include <sys/vfs.h>
 
 enum {
-	UNLINKED = 12,		/* a handle's type: image/kernel/patches/gfs2-open-unlinked.patch */
 	ROOT_KIND = 0x01161970, /* GFS2, to statfs() */
 	FUSE = 0x81,		/* types of handles that FUSE gives: FILEID_INO64_GEN, */
 	FUSE_PARENT = 0x82,	/* ..._PARENT */
@@ -39,7 +39,7 @@ static size_t read_link(int fd, char *room, size_t size)
  * Finds a file's path on the root file system, whatever path the sender sees; returns the length, 0 if the file has no
  * path. The kernel has the inode: nothing here waits for locks of the root file system.
  */
-static size_t find_path(const struct file_name *file, char *path)
+static size_t find_path(const struct ssi_file_handle *file, char *path)
 {
 	char top[MOST_PATH], found[MOST_PATH];
 	const int fd = open_name(porter_root, file, O_PATH);
@@ -70,7 +70,7 @@ static bool is_in_memory(int fd)
 /*
  * Gets the handle of a file of the root file system; false for other files. A query about a FUSE file would go to ssid.
  */
-static bool name_file(int fd, struct file_name *name)
+static bool name_file(int fd, struct ssi_file_handle *name)
 {
 	union {
 		struct file_handle head;
@@ -91,7 +91,7 @@ static bool name_file(int fd, struct file_name *name)
 static size_t describe_stream(int fd, uint64_t number, struct unix_passed *head)
 {
 	struct stat status = { .st_mode = S_IFIFO };
-	struct file_name name;
+	struct ssi_file_handle name;
 
 	/* A FIFO of the root file system might have to wait for other nodes. */
 	if (fcntl(fd, F_GETPIPE_SZ) < 0 && !name_file(fd, &name) && fstat(fd, &status))
@@ -110,15 +110,17 @@ size_t describe_file(int fd, uint64_t number, struct unix_told *told)
 {
 	const off_t offset = lseek(fd, 0, SEEK_CUR);
 	struct unix_passed *head = &told->head;
+	struct ssi_file_handle name = { 0 };
 	struct stat status;
 
 	if (offset < 0 && errno == ESPIPE)
 		return describe_stream(fd, number, head);
 	*head = (struct unix_passed){ .flags = read_flags(fd), .offset = offset < 0 ? 0 : offset };
 	/* fstat() of a file of the root file system might wait for other nodes. */
-	if (name_file(fd, &head->file)) {
+	if (name_file(fd, &name)) {
+		head->file = name;
 		head->in_memory = is_in_memory(fd);
-		return sizeof(*head) + find_path(&head->file, told->path);
+		return sizeof(*head) + find_path(&name, told->path);
 	}
 	if (fstat(fd, &status) || !S_ISCHR(status.st_mode))
 		return 0;
@@ -173,10 +175,10 @@ static int open_file(const struct unix_passed *head, const char *path)
 	 * slash.
 	 */
 	const int known = *path ? (int)syscall(__NR_openat2, porter_root, path + 1, &how, sizeof(how)) : -1;
-	struct file_name file = head->file;
+	struct ssi_file_handle file = head->file;
 	int fd = open_name(mount, &file, (int)head->flags);
 
-	file.type = UNLINKED;
+	file.type = (uint32_t)kernel_number(SSI_GFS2_UNLINKED_FH);
 	if (fd < 0 && errno == ESTALE)
 		fd = open_name(mount, &file, (int)head->flags);
 	close_one(known);

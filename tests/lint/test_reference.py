@@ -4,12 +4,16 @@
 from __future__ import annotations
 
 import ast
+import ipaddress
+import os
 import re
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from ssi.common import uapi
+from ssi.common.addresses import NETWORK
 from ssi.host import project
 from ssi.host.paths import TOP
 
@@ -50,6 +54,19 @@ def test_the_generated_pages_are_fresh(tmp_path: Path) -> None:
     stale = [one.name for one in pages if one.read_bytes() != (REFERENCE / one.name).read_bytes()]
     assert pages
     assert not stale, "run `make reference`"
+
+
+def test_the_files_of_the_kernel_interface_are_fresh(tmp_path: Path) -> None:
+    argv = [sys.executable, "-P", TOP / "tools/kernel_interface.py", tmp_path]
+    subprocess.run(argv, env={**os.environ, "PYTHONPATH": str(TOP / "src")}, check=True)
+    names = [path.relative_to(tmp_path) for path in tmp_path.rglob("*.*")]
+    stale = [name for name in names if (tmp_path / name).read_bytes() != (TOP / name).read_bytes()]
+    assert names
+    assert not stale, "run `make reference`"
+
+
+def test_the_kernel_knows_the_nodes_network() -> None:
+    assert int(ipaddress.IPv4Address(NETWORK)) == uapi.NODES_NET
 
 
 def test_each_key_of_ssi_toml_has_a_row() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ssi.host.build.native import FLAGS, WARNINGS
+from ssi.host.build.native import FLAGS, INCLUDES, WARNINGS
 from ssi.host.paths import NATIVE, TOP
 from support.tree import check_tool, list_scripts
 
@@ -59,14 +59,14 @@ def test_clang_format_would_change_nothing() -> None:
 @pytest.mark.parametrize("source", sorted(NATIVE.glob("**/*.c")), ids=lambda path: path.name)
 def test_c_compiles_without_a_warning(source: Path, tmp_path: Path) -> None:
     output = str(tmp_path / "out.o")
-    flags = (*FLAGS, *WARNINGS, f"-I{NATIVE / 'libssi'}")
+    flags = (*FLAGS, *INCLUDES, *WARNINGS, f"-I{NATIVE / 'libssi'}")
     check_tool("cc", *flags, "-c", str(source), "-o", output, package="gcc")
 
 
 @pytest.mark.parametrize("header", sorted(NATIVE.glob("**/*.h")), ids=lambda path: path.name)
 def test_header_stands_alone(header: Path) -> None:
     flags = ("-D_GNU_SOURCE", "-fsyntax-only")
-    check_tool("cc", *FLAGS, *WARNINGS, *flags, str(header), package="gcc")
+    check_tool("cc", *FLAGS, *INCLUDES, *WARNINGS, *flags, str(header), package="gcc")
 
 
 def test_installed_header_is_plain_c() -> None:

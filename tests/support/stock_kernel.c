@@ -6,6 +6,7 @@
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/ssi.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
@@ -13,8 +14,6 @@
 #include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
-
-#define MQUEUE_SHARE _IO('q', 2)
 
 typedef ssize_t transfer_call(int fd, const struct iovec *parts, int count, off_t offset, int flags);
 
@@ -35,7 +34,7 @@ int __wrap_open_by_handle_at(int mount, struct file_handle *handle, int flags)
 
 int __wrap_ioctl(int fd, unsigned long request, void *argument)
 {
-	return request == MQUEUE_SHARE ? 0 : __real_ioctl(fd, request, argument);
+	return request == SSI_MQ_SHARE ? 0 : __real_ioctl(fd, request, argument);
 }
 
 /* The file /kill makes one porter die after its next message. */

@@ -11,13 +11,14 @@ import argparse
 import re
 
 from ssi.cli.request import cluster_option
+from ssi.common import uapi
 from ssi.common.errors import UsageError
 from ssi.common.signals import parse_signal
 from ssi.host.cluster.client.processes import list_ready
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.spec import choose_running
 
-FIRST_PID = 32768
+FIRST_PID = 1 << uapi.PID_RANGE_SHIFT
 OWN = "run `ssi exec NODE -- kill PID`"
 
 

@@ -7,9 +7,10 @@ import re
 from collections.abc import Iterable
 from typing import Annotated
 
+from ssi.common import uapi
 from ssi.common.errors import UsageError
 
-MAX_NODE = 127
+MAX_NODE = uapi.MAX_NODE
 """PIDs have 22 bits, 15 of them local to a node, so nodes have seven: 1..127."""
 
 FEW = 8

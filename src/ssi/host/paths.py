@@ -20,6 +20,9 @@ native)."""
 IMAGE = TOP / "image"
 NATIVE = TOP / "native"
 
+INTERFACE = IMAGE / "kernel/include/uapi/linux/ssi.h"
+"""The header with our patches' interface, which C programs include as <linux/ssi.h>."""
+
 IS_PACKAGE = TOP.name == "ssi_home"
 """Whether pip or apt has installed this copy."""
 

@@ -16,16 +16,14 @@ import os
 import struct
 from collections.abc import Iterator, Sequence
 
+from ssi.common import uapi
 from ssi.common.wire import Value
 
-END = 2**63 - 1
+END = uapi.CHANGE_END
 """The end of a range that includes the rest of the file."""
-APPEND = END - 1
+APPEND = uapi.CHANGE_APPEND
 """The start of a range that lies beyond the file's end."""
 
-_WATCH_CHANGES = 0x4953
-_QUESTION = struct.Struct("=QIIqq2Q")
-_ANSWER = struct.Struct("=Qqq")
 _EVENT = struct.Struct("=iIII")
 _BUFFER = 2**16
 _MODIFIED_MOVED_CREATED_DELETED = 0x3C2
@@ -38,17 +36,17 @@ LOST = ""
 
 
 class Kind(enum.IntEnum):
-    """The kinds of change, as change-watch.patch numbers them."""
+    """The kinds of change."""
 
-    HIDDEN = 0
+    HIDDEN = uapi.CHANGE_HIDDEN
     """A more privileged process changes some file."""
-    CREATE = 1
-    UNLINK = 2
-    RMDIR = 3
-    RENAME = 4
-    WRITE = 5
-    TRUNCATE = 6
-    ATTRIBUTES = 7
+    CREATE = uapi.CHANGE_CREATE
+    UNLINK = uapi.CHANGE_UNLINK
+    RMDIR = uapi.CHANGE_RMDIR
+    RENAME = uapi.CHANGE_RENAME
+    WRITE = uapi.CHANGE_WRITE
+    TRUNCATE = uapi.CHANGE_TRUNCATE
+    ATTRIBUTES = uapi.CHANGE_ATTRIBUTES
 
 
 class Change(Value):
@@ -85,7 +83,7 @@ class Watch:
         try:
             if inotify < 0:
                 raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), "inotify")
-            return cls(inotify, fcntl.ioctl(inotify, _WATCH_CHANGES))
+            return cls(inotify, fcntl.ioctl(inotify, uapi.WATCH_CHANGES))
         except OSError as error:
             if error.errno in {errno.ENOSYS, errno.ENOTTY}:
                 return None
@@ -97,17 +95,17 @@ class Watch:
             data = os.read(self._changes, _BUFFER)
         except BlockingIOError:
             return None
-        number, kind, flags, start, end, *inodes = _QUESTION.unpack_from(data)
-        paths = os.fsdecode(data[_QUESTION.size :]).split("\0")[:-1]
+        number, kind, flags, start, end, *inodes = uapi.change_question.unpack_from(data)
+        paths = os.fsdecode(data[uapi.change_question.size :]).split("\0")[:-1]
         return Change(Kind(kind), paths, inodes, flags, start, end, number)
 
     def approve(self, change: Change, covered: range) -> None:
         """Let a change happen. The kernel no longer reports writes to `covered` of that file."""
-        os.write(self._changes, _ANSWER.pack(change.id, covered.start, covered.stop))
+        os.write(self._changes, uapi.change_answer.pack(change.id, covered.start, covered.stop))
 
     def reset(self) -> None:
         """Have the kernel report all writes again."""
-        os.write(self._changes, _ANSWER.pack(0, 0, 0))
+        os.write(self._changes, uapi.change_answer.pack(0, 0, 0))
 
     def watch_changes(self, path: str) -> bool:
         """Watch other processes' changes in a directory, or to a file.

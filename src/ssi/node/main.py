@@ -72,6 +72,7 @@ def main() -> int:
     # asyncio takes 0.4 s to load in a virtual node, and corosync forms the ring meanwhile.
     import asyncio  # noqa: PLC0415
 
+    from ssi.node.base.features import identify_kernel  # noqa: PLC0415
     from ssi.node.base.heap import use_one_arena  # noqa: PLC0415
     from ssi.node.base.logs import set_up_logging  # noqa: PLC0415
     from ssi.node.base.loop import Loop  # noqa: PLC0415
@@ -83,6 +84,7 @@ def main() -> int:
         from ssi.node.daemon.daemon import run  # noqa: PLC0415
 
     raise_priority()
+    identify_kernel()  # before a thread can enter the user environment's /proc
     use_one_arena()
     log = set_up_logging(settings.node)
     # Loaded objects stay: the garbage collector need not scan them.

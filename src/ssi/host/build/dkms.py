@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.host.build.apt import Apt
 from ssi.host.build.command import Command, run
 from ssi.host.build.digest import digest_files
@@ -55,10 +56,10 @@ def _list_fixes() -> list[Path]:
 def _unpack(deb: Path, version: str, sources: Path) -> None:
     unpack_source(deb, sources, *(f"*/fs/{module}" for module in MODULES))
     for fix in _list_fixes():
-        apply_patch(fix, sources, version)
+        apply_patch(fix, sources, f"Linux {version}")
     for module in MODULES:
         with (sources / f"fs/{module}/main.c").open("a") as main:
-            main.write('MODULE_VERSION("ssi");\n')  # ssid recognises the module by this
+            main.write(f'MODULE_VERSION("ssi-{uapi.VERSION}");\n')  # for ssi.node.base.features
     # The kernel's trace header includes ../../../fs/dlm/dlm_internal.h.
     (sources / "include/trace/events").mkdir(parents=True)
     (sources / "Kbuild").write_text(
@@ -90,5 +91,5 @@ def _build(work: Path, report: Report) -> Path:
 
 def dkms_artifact() -> Artifact:
     """Return the package's artifact."""
-    inputs = digest_files([*_list_fixes(), Path(__file__)], TOP)
+    inputs = {**digest_files([*_list_fixes(), Path(__file__)], TOP), "version": str(uapi.VERSION)}
     return Artifact("modules for DKMS", f"machine/{NAME}-dkms.deb", inputs, _build)

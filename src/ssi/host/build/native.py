@@ -17,6 +17,8 @@ from ssi.host.build.digest import digest_file, digest_text
 
 FLAGS = ("-std=gnu11", "-O2", "-pipe", "-fstack-protector-strong", "-D_FORTIFY_SOURCE=2")
 
+INCLUDES = (f"-I{paths.INTERFACE.parents[1]}",)
+
 WARNINGS = (
     "-Wall",
     "-Wextra",
@@ -92,7 +94,7 @@ def compile_program(
     if not shutil.which("cc"):
         raise BuildError("no C compiler (cc)", hint=hint)
     files = [sources] if isinstance(sources, Path) else sources
-    argv = [compiler, *FLAGS, *flags, *map(str, files), "-o", str(output)]
+    argv = [compiler, *FLAGS, *INCLUDES, *flags, *map(str, files), "-o", str(output)]
     argv += [f"-l{name}" for name in libraries]
     done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
     if done.returncode:

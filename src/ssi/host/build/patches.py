@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Lists our Linux patches, and applies them to a source tree."""
+"""Lists the patches of a series, and applies them to a source tree."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ FUZZ = 1
 SHOWN_LINES = 60
 
 
-def read_patches(comment: str | None = None) -> list[Path]:
+def read_patches(comment: str | None = None, directory: Path = PATCHES) -> list[Path]:
     """Return the patches of the series file in their order, or only those with `comment`."""
-    lines = (line.partition("#") for line in split_lines(read_text(PATCHES / "series")))
+    lines = (line.partition("#") for line in split_lines(read_text(directory / "series")))
     return [
-        PATCHES / name.strip()
+        directory / name.strip()
         for name, _, rest in lines
         if name.strip() and comment in {None, rest.strip()}
     ]
@@ -36,8 +36,8 @@ def _patch_command(patch: Path, tree: Path, option: str, fuzz: int = FUZZ) -> Co
     return Command(["patch", *always, option, "-i", patch], cwd=tree)
 
 
-def apply_patch(patch: Path, tree: Path, version: str, fuzz: int = FUZZ) -> None:
-    """Apply one patch; raises BuildError with the hunks that do not fit."""
+def apply_patch(patch: Path, tree: Path, target: str, fuzz: int = FUZZ) -> None:
+    """Apply one patch to the sources that errors call `target`; raises BuildError."""
     rejects = tree / "rejected"
     try:
         run(_patch_command(patch, tree, f"--reject-file={rejects}", fuzz))
@@ -45,7 +45,7 @@ def apply_patch(patch: Path, tree: Path, version: str, fuzz: int = FUZZ) -> None
         said = rejects.read_text(errors="replace") if rejects.exists() else str(error)
         hunks = textwrap.indent("\n".join(said.splitlines()[:SHOWN_LINES]), "  ")
         raise BuildError(
-            f"{patch.name} does not apply to Linux {version}:\n{hunks}",
+            f"{patch.name} does not apply to {target}:\n{hunks}",
             hint="use a version that image/kernel/series.toml lists, or see "
             "docs/internals/kernel.md",
         ) from error
@@ -79,4 +79,4 @@ def apply_patches(tree: Path, report: Report, *, is_tested: bool) -> None:
                 "patch only improves speed"
             )
         else:
-            apply_patch(patch, tree, version)
+            apply_patch(patch, tree, f"Linux {version}")

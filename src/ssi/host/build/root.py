@@ -22,7 +22,7 @@ from ssi.host.build.plan import Artifact
 from ssi.host.build.ramdisk import PATCHED
 from ssi.host.build.recipe import read_recipe
 from ssi.host.disk import make_blank
-from ssi.host.paths import NATIVE, TOP
+from ssi.host.paths import INTERFACE, NATIVE, TOP
 
 OWN = ("root.py", "installer.py")
 SOFTWARE = ("overlay.py", "compiled.py")
@@ -44,6 +44,7 @@ def software_artifact(options: BuildOptions, tools: Artifact) -> Artifact:
         **{name: digest_file(path) for path, name in overlay.list_overlay(recipe)},
         **{name: digest_text(text) for name, text in overlay.generated_files().items()},
         **digest_files(compiled.list_sources(), NATIVE),
+        **digest_files([INTERFACE], TOP),
         **digest_files(list_files(TOP / "src/ssi/manual"), TOP),
         **{name: digest_file(own / name) for name in SOFTWARE},
         **tools.inputs,

@@ -25,17 +25,18 @@ from ssi.host.build.patches import PATCHES, apply_patches, read_kernel_version, 
 from ssi.host.build.plan import HostError, remove, staged
 from ssi.host.build.releases import SOURCE, Origin, offer_packages
 from ssi.host.build.series import SERIES, parse_version, read_series
-from ssi.host.paths import IMAGE, TOP
+from ssi.host.paths import IMAGE, INTERFACE, TOP
 
 HEADERS = IMAGE / "kernel/headers"
 HEADERS_IN_TREE = "ssi-headers"
+INTERFACE_IN_TREE = "include/uapi/linux/ssi.h"
 
 T = TypeVar("T")
 
 
 def source_inputs(source: Path | None) -> dict[str, str]:
     """Return the digests of the patched tree's inputs."""
-    inputs = digest_files([PATCHES / "series", *read_patches(), HEADERS], TOP)
+    inputs = digest_files([PATCHES / "series", *read_patches(), HEADERS, INTERFACE], TOP)
     if source is None:
         return {**inputs, **digest_files([SERIES], TOP), "source": SOURCE}
     if source.is_dir():
@@ -96,6 +97,12 @@ def update_tree(tree: Path, fresh: Path) -> None:
         partial.write_text(json.dumps(names))
 
 
+def copy_interface(tree: Path) -> None:
+    """Add the header that the patches include."""
+    (tree / INTERFACE_IN_TREE).parent.mkdir(parents=True, exist_ok=True)
+    shutil.copy(INTERFACE, tree / INTERFACE_IN_TREE)
+
+
 def _check_version(version: str) -> None:
     oldest = read_series().oldest
     if parse_version(version) < parse_version(oldest):
@@ -113,6 +120,7 @@ def prepare_tree(work: Path, origin: Origin, report: Report) -> Path:
     try:
         unpack_source(origin.path, fresh)
         _check_version(read_kernel_version(fresh))
+        copy_interface(fresh)
         apply_patches(fresh, report, is_tested=origin.is_tested)
         shutil.copytree(HEADERS, fresh / HEADERS_IN_TREE, copy_function=shutil.copy)
         mark.unlink(missing_ok=True)

@@ -20,6 +20,7 @@ import weakref
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.common.nodes import FEW
 from ssi.host.syscalls import memfd_create
 from ssi.host.uml.activity import read_activity
@@ -36,7 +37,6 @@ ALONE = 0.8
 RESTS = 0.02
 """Moving a node that uses less would not relieve its CPU, and would crowd the other one later."""
 TURN_NS = 4_000_000
-TURNS_BYTES = 64 << 10
 
 _TICKS = os.sysconf("SC_CLK_TCK")
 _IDLE = slice(3, 5)
@@ -58,14 +58,14 @@ class Cpus:
         self.turns = memfd_create("turns")
         """The file in which the kernels queue for their time slices."""
         weakref.finalize(self, os.close, self.turns)
-        os.ftruncate(self.turns, TURNS_BYTES)
+        os.ftruncate(self.turns, uapi.UML_TURNS_SIZE)
 
     def _set_turn(self) -> None:
         # A node's CPU must not wait for a time slice while another of its CPUs spins on a lock that
         # it holds.
         is_crowded = self._each == 1 and len(self._nodes) > max(FEW, len(self._all))
         turn_ns = TURN_NS if is_crowded else 0
-        os.pwrite(self.turns, turn_ns.to_bytes(4, "little"), 0)
+        os.pwrite(self.turns, uapi.uml_turns.pack(turn_ns), 0)
 
     @contextlib.contextmanager
     def binding(self, node: int, group: int, *servers: int) -> Iterator[None]:

@@ -12,6 +12,7 @@ import time
 import weakref
 from collections.abc import Collection
 
+from ssi.common import uapi
 from ssi.common.errors import TimedOut
 from ssi.host.syscalls import memfd_create
 from ssi.host.uml.process import GONE_OR_HIDDEN, list_process_tree, read_proc
@@ -41,8 +42,8 @@ class Pauses:
     def __init__(self) -> None:
         self.file = memfd_create("pauses")
         weakref.finalize(self, os.close, self.file)
-        os.ftruncate(self.file, 8)
-        self._shared = memoryview(mmap.mmap(self.file, 8)).cast("q")
+        os.ftruncate(self.file, uapi.uml_pauses.size)
+        self._shared = memoryview(mmap.mmap(self.file, 0)).cast("q")
         self._stopped: list[int] = []
 
     def _read_ns(self) -> int:

@@ -9,25 +9,24 @@ from __future__ import annotations
 
 import os
 import random
-import struct
 from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
+from ssi.common import uapi
+
 SECTOR = 512
 SUPERBLOCK_END = 4096
 """Writes below this offset are never torn, because the kernel refuses a torn ext4 superblock."""
-_USED = struct.Struct("=Q")
-_ENTRY = struct.Struct("=QQ")
 
 
 def _list_writes(log: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the offset and the old data of each write, which covers at most a page."""
-    at = _USED.size
-    end = at + _USED.unpack_from(log)[0] if log else 0
+    at = uapi.uml_undo_log.size
+    end = at + uapi.uml_undo_log.unpack_from(log)[0] if log else 0
     while at < end:
-        offset, length = _ENTRY.unpack_from(log, at)
-        at += _ENTRY.size + length
+        offset, length = uapi.uml_undo_entry.unpack_from(log, at)
+        at += uapi.uml_undo_entry.size + length
         yield offset, log[at - length : at]
 
 

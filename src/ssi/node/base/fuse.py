@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Encodes and decodes the FUSE messages that ssid needs, as defined in linux/fuse.h.
+"""Encodes and decodes the FUSE messages that ssid needs, as in linux/fuse.h and linux/ssi.h.
 
 This module does no I/O; `fusechannel` does that. Numbers are in native byte order.
 """
@@ -12,6 +12,7 @@ import stat
 import struct
 from collections.abc import Iterable
 
+from ssi.common import uapi
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Record, Value
 
@@ -29,25 +30,26 @@ class Op(enum.IntEnum):
     WRITE = 16
     MKNOD = 8
     UNLINK = 10
-    RMDIR = 11
-    RENAME = 12
     STATFS = 17
     RELEASE = 18
     INIT = 26
     OPENDIR = 27
     RELEASEDIR = 29
-    ACCESS = 34
     CREATE = 35
     INTERRUPT = 36
-    BMAP = 37
     DESTROY = 38
     IOCTL = 39
     POLL = 40
     BATCH_FORGET = 42
     READDIRPLUS = 44
-    SYNCFS = 50
-    TMPFILE = 51
     CUSE_INIT = 4096
+    FIND_SOCKET = uapi.CUSE_FIND_SOCKET
+    WRITE_PROGRAM = uapi.CUSE_WRITE_PROGRAM
+    MQ_OPEN = uapi.CUSE_MQ_OPEN
+    MQ_MADE = uapi.CUSE_MQ_MADE
+    MQ_UNLINK = uapi.CUSE_MQ_UNLINK
+    MQ_UNLINKED = uapi.CUSE_MQ_UNLINKED
+    MQ_CHANGED = uapi.CUSE_MQ_CHANGED
 
 
 UNANSWERED = frozenset({Op.FORGET, Op.BATCH_FORGET})
@@ -76,23 +78,8 @@ WANTED = (
     | HAS_RESEND
 )
 
-ELSEWHERE = 1 << 31
-"""An attribute flag: this top-level entry belongs to the real procfs (fuse-elsewhere.patch)."""
-
-UNSIZED = 1 << 30
-"""An attribute flag: send every read to ssid, and ignore the size (fuse-elsewhere.patch)."""
-
-FOREIGN = 1 << 29
-"""An attribute flag: the device belongs to another node's kernel (cuse-foreign.patch)."""
-
 RESENT = 1 << 63
 """Set in the number of a request that is repeated."""
-
-COVERED = 1 << 28
-"""An attribute flag: the entry is the file that the mount covers (fuse-elsewhere.patch)."""
-
-TERMINAL = 1 << 27
-"""A flag of a covered entry: the entry is /dev/tty."""
 
 NOTIFY_POLL = 1
 NOTIFY_INVAL_INODE = 2

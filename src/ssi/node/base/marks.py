@@ -12,17 +12,16 @@ import dataclasses
 import hashlib
 import resource
 
+from ssi.common import uapi
 from ssi.common.wire import Value
 
-MAX_LINEAGE = (1 << 36) - 1
+MAX_LINEAGE = (1 << uapi.MARK_NAME_SHIFT) - 1
 
 # The bits of the limit, which counts microseconds: at least 73,000 years.
-_MARKED = 1 << 61
+_MARKED = 1 << uapi.MARK_SHIFT
 _FLOATS = 1 << 60
 _SERVICE = 1 << 59
-_SESSIONS = 1 << 51
-_OWN_RUN = 1 << 50
-_NODE_AT, _NAMED_AT, _NODE_MASK = 52, 36, 0x7F
+_NODE_AT, _NODE_MASK = 52, 0x7F
 
 KEPT_ALIVE = (
     "keepalive runs the process on {} (register the program with `spawndaemon -U` to let it "
@@ -64,10 +63,10 @@ class Mark(Value):
             _MARKED
             | (_FLOATS if self.floats else 0)
             | (_SERVICE if self.service else 0)
-            | (_OWN_RUN if self.own_run else 0)
-            | (_SESSIONS if self.sessions else 0)
+            | (uapi.MARK_OWN_RUN if self.own_run else 0)
+            | (uapi.MARK_SESSIONS if self.sessions else 0)
             | self.node << _NODE_AT
-            | self.named << _NAMED_AT
+            | self.named << uapi.MARK_NAME_SHIFT
             | self.lineage
         )
 
@@ -81,9 +80,9 @@ class Mark(Value):
             limit >> _NODE_AT & _NODE_MASK,
             bool(limit & _FLOATS),
             bool(limit & _SERVICE),
-            bool(limit & _SESSIONS),
-            own_run=bool(limit & _OWN_RUN),
-            named=limit >> _NAMED_AT & _NODE_MASK,
+            bool(limit & uapi.MARK_SESSIONS),
+            own_run=bool(limit & uapi.MARK_OWN_RUN),
+            named=limit >> uapi.MARK_NAME_SHIFT & uapi.MARK_NAME_MASK,
         )
 
 

@@ -20,12 +20,13 @@ import secrets
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.node.base.idle import tick
 from ssi.node.base.smallfiles import closing_fd, read_record, write_bytes
 
 logger = logging.getLogger(__name__)
 
-BITS = 15
+BITS = uapi.PID_RANGE_SHIFT
 RANGE = 1 << BITS
 
 LAST = Path("/proc/sys/kernel/ns_last_pid")

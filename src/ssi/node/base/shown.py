@@ -11,6 +11,7 @@ import contextlib
 import ctypes
 from typing import NamedTuple
 
+from ssi.common import uapi
 from ssi.node.base import features
 from ssi.node.base.libc import syscall
 from ssi.node.base.processes import HZ, PARENT, START, read_stat
@@ -19,8 +20,6 @@ from ssi.node.base.timens import SECOND, read_cluster_offsets
 TICK_NS = SECOND // HZ
 
 _SYS_PRCTL = 157  # x86-64
-_PR_GET_SHOWN, _PR_SHOW_START, _PR_SHOW_PARENT = 0x55100005, 0x55100006, 0x55100007
-_PR_SHOW_REAPER = 0x55100008
 
 
 class Shown(NamedTuple):
@@ -36,9 +35,9 @@ def read_shown(thread: int) -> Shown:
     if not features.ORIGINS:
         fields = read_stat(thread)
         return Shown(int(fields[START]) * TICK_NS + TICK_NS // 2, int(fields[PARENT]))
-    values = (ctypes.c_int64 * 2)()
-    syscall(_SYS_PRCTL, _PR_GET_SHOWN, thread, ctypes.addressof(values), 0, 0)
-    return Shown(*values)
+    values = ctypes.create_string_buffer(uapi.shown.size)
+    syscall(_SYS_PRCTL, uapi.PR_GET_SHOWN, thread, values, 0, 0)
+    return Shown(*uapi.shown.unpack(values))
 
 
 def read_start_ns(pid: int) -> int:
@@ -55,17 +54,17 @@ def read_shown_parent(pid: int) -> int:
 
 def show_start(thread: int, start_ns: int) -> None:
     """Set a thread's start time, on this kernel's boot clock."""
-    _show(_PR_SHOW_START, thread, start_ns)
+    _show(uapi.PR_SHOW_START, thread, start_ns)
 
 
 def show_parent(pid: int, parent: int) -> None:
     """Show `parent` until the real parent exits; 0 shows the real parent."""
-    _show(_PR_SHOW_PARENT, pid, parent)
+    _show(uapi.PR_SHOW_PARENT, pid, parent)
 
 
 def show_reaper(pid: int, reaper: int) -> None:
     """Show `reaper` to the children of a process as their parent, once the process has exited."""
-    _show(_PR_SHOW_REAPER, pid, reaper)
+    _show(uapi.PR_SHOW_REAPER, pid, reaper)
 
 
 def _show(option: int, thread: int, value: int) -> None:

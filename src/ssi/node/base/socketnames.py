@@ -6,19 +6,17 @@ See image/kernel/patches/unix-elsewhere.patch.
 
 from __future__ import annotations
 
-import struct
 from typing import Annotated
 
-from ssi.common import wire
+from ssi.common import uapi, wire
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, Record
 
 MAX_INODE = 2**64 - 1
 
-_PATH = 108
-_BOUND = struct.Struct(f"=Q{_PATH}s")
-SIZE = _BOUND.size
+SIZE = uapi.unix_bound.size
 """Bytes of a packed name."""
+_PATH = SIZE - 8  # the path follows the inode
 
 
 class SocketName(Record):
@@ -32,12 +30,12 @@ class SocketName(Record):
     @classmethod
     def unpack(cls, packed: bytes) -> SocketName:
         """Read a name from the kernel's format."""
-        inode, path = _BOUND.unpack(packed)
+        inode, path = uapi.unix_bound.unpack(packed)
         return cls(inode, path.rstrip(b"\0")) if inode else NAMELESS
 
     def pack(self) -> bytes:
         """Return the name in the kernel's format."""
-        return _BOUND.pack(self.inode, self.path)
+        return uapi.unix_bound.pack(self.inode, self.path)
 
     @classmethod
     def load(cls, message: Message) -> SocketName:

@@ -11,6 +11,7 @@ import struct
 from collections.abc import Sequence
 from typing import Annotated
 
+from ssi.common import uapi
 from ssi.node.base.libc import syscall
 
 RUSAGE = struct.Struct("=5q24x2q8x2q24x2q")
@@ -23,7 +24,6 @@ _NONE = (0,) * 9
 _PEAK = 2
 _MILLION = 10**6
 _SYS_PRCTL = 157  # x86-64
-_PR_RAISE_USAGE = 0x55100002
 
 
 def parse_usage(data: bytes) -> Usage:
@@ -41,7 +41,7 @@ def raise_usage(pid: int, own: Usage, children: Usage) -> tuple[Usage, Usage]:
     """Raise the usage of a process and of its reaped children to at least these; return the old."""
     both = ctypes.create_string_buffer(_pack(own) + _pack(children), 2 * RUSAGE.size)
     try:
-        syscall(_SYS_PRCTL, _PR_RAISE_USAGE, pid, both, 0, 0)
+        syscall(_SYS_PRCTL, uapi.PR_RAISE_USAGE, pid, both, 0, 0)
     except OSError:
         return (), ()
     return parse_usage(both.raw[: RUSAGE.size]), parse_usage(both.raw[RUSAGE.size :])

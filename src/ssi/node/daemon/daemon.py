@@ -100,7 +100,7 @@ async def run(  # noqa: PLR0915 - only wiring
         if settings.is_virtual:
             Commands(StreamLine(settings.streams, host), launcher, group)
         else:
-            group.create_task(asyncio.to_thread(features.log_missing))
+            features.log_missing()
         host.on(ConsoleSize, partial(resize_console, settings.console))
         ics = Ics(settings.node, settings.cluster, boot_id)
         host.on(Key, lambda message: ics.set_key(message.key))

@@ -19,6 +19,7 @@ import struct
 from pathlib import Path
 from typing import Annotated
 
+from ssi.common import uapi
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -32,12 +33,7 @@ DEVICE = Path("/dev/futexes")
 KEY = "futexes"
 MOST_AT_ONCE = 16
 
-_FUTEXES_OF = 0x4601
-_FUTEXES_DONE = 0x40084602
-_FUTEXES_WAKE = 0x40184603
-_REPORT = struct.Struct("=QQII40s")
 _NUMBER = struct.Struct("=Q")
-_HERE = struct.Struct("=QiIII")
 
 
 class WakeFutex(Request[None], kind="futex-wake"):
@@ -83,17 +79,17 @@ class Futexes:
             asyncio.get_running_loop().remove_reader(self._fd)
             return
         with contextlib.suppress(BlockingIOError):
-            report = os.read(self._fd, _REPORT.size)
+            report = os.read(self._fd, uapi.futexes_report.size)
             self._pending += 1
             self._tasks.spawn(self._pass_on(report))
 
     async def _pass_on(self, report: bytes) -> None:
-        number, offset, count, bitset, handle = _REPORT.unpack(report)
+        number, offset, count, bitset, handle = uapi.futexes_report.unpack(report)
         request = WakeFutex(read_name(handle), offset, count, bitset)
         try:
             # A node's error does not leave the wake pending, or the kernel would keep it for ever.
             await self._rpc.ask_all(self._rpc.others, request)
-            fcntl.ioctl(self._fd, _FUTEXES_DONE, _NUMBER.pack(number))
+            fcntl.ioctl(self._fd, uapi.FUTEXES_DONE, _NUMBER.pack(number))
         finally:
             self._pending -= 1
             asyncio.get_running_loop().add_reader(self._fd, self._read)
@@ -105,8 +101,10 @@ class Futexes:
     def _wake(self, request: WakeFutex) -> None:
         try:
             with open_name(request.name) as file:
-                packed = _HERE.pack(request.offset, file, request.count, request.bitset, 0)
-                fcntl.ioctl(self._fd, _FUTEXES_WAKE, packed)
+                packed = uapi.futexes_wake.pack(
+                    request.offset, file, request.count, request.bitset, 0
+                )
+                fcntl.ioctl(self._fd, uapi.FUTEXES_WAKE, packed)
         except OSError as error:
             # The file may be gone, and then its waiters are gone too.
             if error.errno != errno.ESTALE:
@@ -115,4 +113,4 @@ class Futexes:
 
 def _listen(device: int) -> None:
     with open_root() as root:
-        fcntl.ioctl(device, _FUTEXES_OF, root)
+        fcntl.ioctl(device, uapi.FUTEXES_OF, root)

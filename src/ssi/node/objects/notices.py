@@ -14,11 +14,11 @@ import dataclasses
 import enum
 import fcntl
 import os
-import struct
 import time
 from pathlib import Path
 from typing import Annotated
 
+from ssi.common import uapi
 from ssi.common.errors import SsiError
 from ssi.common.nodes import MAX_NODE
 from ssi.node.base.tasks import Tasks
@@ -31,28 +31,20 @@ from ssi.node.cluster.state.view import ALIVE, NodeState, View
 from ssi.node.userland.rootfiles import open_root
 
 DEVICE = Path("/dev/notices")
-LARGEST = 64 * 1024
 LATELY_S = 60.0
-
-_NOTICES_OF = 0x4E01
-_NOTICES_DONE = 0x40184E02
-_NOTICES_AGAIN = 0x4E03
-_NOTICES_FORGET = 0x4E04
-_NOTICES_MISSED = 0x4E05
-_HEAD = struct.Struct("=QIIiI")
 
 
 class _Kind(enum.IntEnum):
     """The kind of the records in a batch."""
 
-    WATCHES = 0
+    WATCHES = uapi.NOTICES_WATCHES
     """Inodes that processes of the sender watch: all other nodes must know them."""
-    EVENTS = 1
+    EVENTS = uapi.NOTICES_EVENTS
     """Actions of the sender's processes on files that the receiver watches."""
 
 
 class _Records(Request[None], kind="notices"):
-    """A batch of watches or events: the fields of a struct notices_head, and its records."""
+    """A batch of watches or events: the fields of a struct ssi_notices_head, and its records."""
 
     number: Annotated[int, range(1, 2**63)]
     kind: _Kind
@@ -80,11 +72,11 @@ class Notices:
 
     async def run(self) -> None:
         """Forward file events until cancelled. The root file system must be mounted."""
-        self._control_root(_NOTICES_OF)
+        self._control_root(uapi.NOTICES_OF)
         self._mounted.set()
         state = await self._cluster.wait_known()
         for node in set(range(1, MAX_NODE + 1)) - state.view.alive:
-            fcntl.ioctl(self._fd, _NOTICES_FORGET, node)
+            fcntl.ioctl(self._fd, uapi.NOTICES_FORGET, node)
         self._on_change(_before_daemon(state), state)
         self._cluster.on_change.append(self._on_change)
         asyncio.get_running_loop().add_reader(self._fd, self._read)
@@ -100,18 +92,20 @@ class Notices:
     def _read(self) -> None:
         # The kernel gives the next records for a node when the previous records are done.
         try:
-            read = os.read(self._fd, LARGEST)
+            read = os.read(self._fd, uapi.NOTICES_LARGEST)
         except BlockingIOError:
             return
-        number, kind, node, _, _ = _HEAD.unpack_from(read)
-        self._tasks.spawn(self._send(_Records(number, _Kind(kind), read[_HEAD.size :]), node))
+        number, kind, node, _, _ = uapi.notices_head.unpack_from(read)
+        self._tasks.spawn(
+            self._send(_Records(number, _Kind(kind), read[uapi.notices_head.size :]), node)
+        )
 
     async def _send(self, records: _Records, receiver: int) -> None:
         nodes = self._rpc.others if records.kind is _Kind.WATCHES else [receiver]
         # A node's error does not leave the records pending, or later records would never go out.
         await self._rpc.ask_all(nodes, records)
-        done = _HEAD.pack(records.number, records.kind, receiver, -1, 0)
-        fcntl.ioctl(self._fd, _NOTICES_DONE, done)
+        done = uapi.notices_head.pack(records.number, records.kind, receiver, -1, 0)
+        fcntl.ioctl(self._fd, uapi.NOTICES_DONE, done)
 
     # -- changes on other nodes --------------------------------------------------------------------
 
@@ -132,7 +126,7 @@ class Notices:
 
     def _write(self, node: int, kind: _Kind, root: int, data: bytes) -> None:
         try:
-            os.write(self._fd, _HEAD.pack(0, kind, node, root, 0) + data)
+            os.write(self._fd, uapi.notices_head.pack(0, kind, node, root, 0) + data)
         except OSError as error:
             raise SsiError(f"{DEVICE}: {error}") from error
 
@@ -143,17 +137,17 @@ class Notices:
         lives = {(node, now.view.boot_of(node)) for node in now.view.alive}
         lived = {(node, before.view.boot_of(node)) for node in before.view.alive}
         for node, _ in lived - lives:
-            fcntl.ioctl(self._fd, _NOTICES_FORGET, node)
+            fcntl.ioctl(self._fd, uapi.NOTICES_FORGET, node)
             self._taken.pop(node, None)
         if lives - lived:
-            fcntl.ioctl(self._fd, _NOTICES_AGAIN)
+            fcntl.ioctl(self._fd, uapi.NOTICES_AGAIN)
         if any(before.view.state_of(node) is not NodeState.GOINGDOWN for node, _ in lived - lives):
             # A node that crashed may not have reported its last changes.
             self._tasks.spawn(self._report_missed())
 
     async def _report_missed(self) -> None:
         await self._mounted.wait()
-        await asyncio.to_thread(self._control_root, _NOTICES_MISSED)
+        await asyncio.to_thread(self._control_root, uapi.NOTICES_MISSED)
 
     def _control_root(self, command: int) -> None:
         with open_root() as root:

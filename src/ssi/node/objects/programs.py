@@ -36,7 +36,7 @@ class Programs:
 
     def __init__(self, rpc: Rpc, ics: Ics, device: Device) -> None:
         self._rpc = rpc
-        device.handlers[fuse.Op.ACCESS] = self._check
+        device.handlers[fuse.Op.WRITE_PROGRAM] = self._check
         ics.serve(IsRunning.answered_by(self._answer))
 
     async def _check(self, request: fuse.FuseRequest) -> bytes:

@@ -15,22 +15,21 @@ import struct
 import time
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.common.errors import ProtocolError
 from ssi.common.textfile import decode_text
+from ssi.node.base.features import kernel_number
 from ssi.node.base.libc import LIBC, syscall
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.cluster.state.objects import Table, check_name
 from ssi.node.userland.root import SYSROOT
 
-_NAME = struct.Struct("=II8I")
-SIZE = _NAME.size
+SIZE = uapi.file_handle.size
 
 _SYS_OPENAT2 = 437
 _RESOLVE_IN_ROOT = 0x10
 MAX_CONFIGURATION = 1 << 20
 
-_UNLINKED = 12
-"""The type of a deleted file's handle (gfs2-open-unlinked.patch)."""
 FREES_S = 10.0
 
 _AT_FDCWD = -100
@@ -64,10 +63,10 @@ def identify(path: str, *, follow: bool = True) -> str:
 
 
 def read_name(data: bytes) -> str:
-    """Return the name in a request of the kernel (struct file_name of native/porter/frame.h)."""
+    """Return the name in a request of the kernel (struct ssi_file_handle)."""
     if len(data) != SIZE:
         raise ProtocolError(f"a file handle of {len(data)} bytes")
-    kind, count, *words = _NAME.unpack(data)
+    kind, count, *words = uapi.file_handle.unpack(data)
     name = "-".join([f"{kind:x}", *(f"{word:08x}" for word in words[:count])])
     return check_name(Table.FIFO, name)
 
@@ -75,7 +74,7 @@ def read_name(data: bytes) -> str:
 def pack_name(name: str) -> bytes:
     """Return a name in the form that read_name reads."""
     kind, *words = (int(word, 16) for word in check_name(Table.FIFO, name).split("-"))
-    return _NAME.pack(kind, len(words), *words, *([0] * (8 - len(words))))
+    return uapi.file_handle.pack(kind, len(words), *words, *([0] * (8 - len(words))))
 
 
 def open_root(top: Path = SYSROOT) -> contextlib.AbstractContextManager[int]:
@@ -98,7 +97,7 @@ def open_deleted(identity: str, flags: int, top: Path) -> int:
     handle, end_s = bytes.fromhex(identity.partition(":")[2]), time.monotonic() + FREES_S
     while True:
         try:
-            return open_handle(_UNLINKED, handle, flags, top)
+            return open_handle(kernel_number(uapi.GFS2_UNLINKED_FH), handle, flags, top)
         except OSError as error:
             # GFS2 says ESTALE also while a node that has closed the file tries to free it.
             if error.errno != errno.ESTALE or time.monotonic() > end_s:

@@ -38,8 +38,8 @@ def test_the_nearest_version_comes_first():
 
 
 def test_another_upstream_version_of_a_program_gets_a_warning():
-    assert not explain_untested("criu", f"{read_series().programs['criu']}-7+deb13u9")
-    assert "untested" in explain_untested("criu", "99.0-1")
+    assert not explain_untested("gfs2-utils", f"{read_series().programs['gfs2-utils']}-7+deb13u9")
+    assert "untested" in explain_untested("gfs2-utils", "99.0-1")
 
 
 def test_a_remembered_tarball_outlives_its_file(tmp_path, monkeypatch):

@@ -8,6 +8,7 @@ import enum
 from collections.abc import Mapping
 from typing import Annotated
 
+from ssi.common import uapi
 from ssi.common.addresses import is_ipv6
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
@@ -21,7 +22,7 @@ MAX_PORTS, ALL_PORTS = 1000, 12_700
 PORTS_PER_PATH = 10
 """A node's limit for sockets in /run is its limit for ports divided by this number."""
 
-QUIET_PORTS = 32768
+QUIET_PORTS = uapi.LOCALHOST_QUIET_PORTS
 """A TCP listener with a kernel-assigned port from here up may go unreported (localhost.patch)."""
 
 MAX_WATCHED = 16

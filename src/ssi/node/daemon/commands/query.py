@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -256,7 +255,6 @@ async def _set_state(call: Invocation) -> int:
 
 
 async def _list_features() -> list[dict[str, object]]:
-    await asyncio.to_thread(features.list_missing)
     rows = [(one.name, bool(one), one.without) for one in features.ALL]
     return [
         {"feature": name, "present": _yes(present), "effect": "" if present else effect}

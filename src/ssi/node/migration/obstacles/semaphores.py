@@ -8,6 +8,8 @@ import ctypes
 from collections.abc import Iterator
 from pathlib import Path
 
+from ssi.common import uapi
+from ssi.node.base.features import kernel_number
 from ssi.node.base.libc import LIBC
 from ssi.node.base.smallfiles import read_text
 from ssi.node.objects.ipc.undoers import DIRECTORY as UNDOERS
@@ -20,7 +22,6 @@ MOST = 32000
 _SYS_SEMCTL = 66  # x86-64
 _KCMP_SYSVSEM = 6
 _INIT = 1
-_GETUNDO = 21  # image/kernel/patches/sem-undo-sums.patch
 
 
 def find_obstacles(pid: int) -> Iterator[Obstacle]:
@@ -53,5 +54,5 @@ def _owes(pid: int, identifier: int, count: int) -> bool:
     room = array.array("i", bytes(8 * min(count, MOST)))
     address, _ = room.buffer_info()
     # The C library does not pass on the address for a command that it does not know.
-    words = map(ctypes.c_long, (_SYS_SEMCTL, identifier, pid, _GETUNDO, address))
+    words = map(ctypes.c_long, (_SYS_SEMCTL, identifier, pid, kernel_number(uapi.GETUNDO), address))
     return LIBC.syscall(*words) >= 0 and any(room[count:])

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import enum
 import os
-import struct
 from collections.abc import Iterable
 
+from ssi.common import uapi
 from ssi.node.base import features
 
 DEVICE = "/dev/gates"
@@ -16,9 +16,9 @@ DEVICE = "/dev/gates"
 class GateKind(enum.IntEnum):
     """What a gate protects."""
 
-    PROCESS = 0
+    PROCESS = uapi.GATE_PROCESS
     """A process, by its PID. Its own calls pass all gates."""
-    SOCKET = 1
+    SOCKET = uapi.GATE_SOCKET
     """A Unix listener, by the inode of its file."""
 
 
@@ -33,7 +33,7 @@ class Gates:
         for number in numbers if features.GATES else ():
             if move not in self._fds:
                 self._fds[move] = os.open(DEVICE, os.O_WRONLY | os.O_CLOEXEC)
-            os.write(self._fds[move], struct.pack("=QQ", kind, number))
+            os.write(self._fds[move], uapi.gate.pack(kind, number))
 
     def open_all(self, move: str) -> None:
         if move in self._fds:

@@ -15,6 +15,7 @@ import sys
 import termios
 from collections.abc import Iterator
 
+from ssi.common import uapi
 from ssi.common.wire import Record
 from ssi.node.base import features
 
@@ -22,8 +23,6 @@ _ROOM = 4095
 """The capacity of the line discipline. Further bytes wait in the terminal's buffers."""
 _SURE = 2048
 """If fewer bytes are readable, no others are waiting, and all fit back on any kernel."""
-_TIOCSPTROOM = 0x54F0
-"""The ioctl of pty-room.patch."""
 _INPUT, _OUTPUT, _LOCAL, _KEYS = 0, 1, 3, 6
 """Indexes into the result of tcgetattr."""
 
@@ -94,11 +93,11 @@ def _enlarged(master: int, count: int) -> Iterator[None]:
     if not features.ROOM:
         yield
         return
-    fcntl.ioctl(master, _TIOCSPTROOM, 2 * count)
+    fcntl.ioctl(master, uapi.TIOCSPTROOM, 2 * count)
     try:
         yield
     finally:
-        fcntl.ioctl(master, _TIOCSPTROOM, 0)
+        fcntl.ioctl(master, uapi.TIOCSPTROOM, 0)
 
 
 def _fill(reader: int, writer: int, data: bytes) -> None:

@@ -11,10 +11,10 @@ import errno
 import fcntl
 import mmap
 import os
-import struct
 from collections.abc import Collection, Iterable, Sequence
 from typing import Annotated
 
+from ssi.common import uapi
 from ssi.common.addresses import LOOPBACKS, loopback_alias, pack
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Record
@@ -29,14 +29,8 @@ DEVICE = "/dev/localhost"
 MAX_CLIENTS = 500
 """The number of clients that fit in one message."""
 
-_CLIENT = struct.Struct("=16s16sHHI")
-_MAX_LISTED = 65536 + 4096
-_LOCALHOST_LIST = 0x4C72
-_LOCALHOST_ADD = 0x4C73
 _NO_PATCH = errno.ENOENT, errno.ENOTTY
 _ON_LOOPBACK = {"0.0.0.0", "::", *LOOPBACKS}
-_CLIENT_PORTS = 32768
-"""All nodes know an unconnected socket with a lower port as a server."""
 
 
 class UdpClient(Record):
@@ -71,7 +65,7 @@ def _place(port: int, node: int) -> UdpClient:
 def _may_ask(one: sockets.Socket, ports: Collection[int]) -> bool:
     if one.other_port:
         return one.other_port in ports
-    return one.own_port >= _CLIENT_PORTS and one.own_port not in ports
+    return one.own_port >= uapi.LOCALHOST_CLIENT_PORTS and one.own_port not in ports
 
 
 def list_of(ports: Collection[int], node: int) -> list[UdpClient]:
@@ -89,10 +83,11 @@ def _list_all() -> list[UdpClient]:
     with (
         surviving("list a UDP server's clients", *_NO_PATCH),
         closing_fd(os.open(DEVICE, os.O_RDWR)) as fd,
-        mmap.mmap(-1, _MAX_LISTED * _CLIENT.size) as room,
+        mmap.mmap(-1, uapi.LOCALHOST_MAX_CLIENTS * uapi.localhost_client.size) as room,
     ):
-        count = fcntl.ioctl(fd, _LOCALHOST_LIST, room)
-        return [UdpClient(*one) for one in _CLIENT.iter_unpack(room[: count * _CLIENT.size])]
+        count = fcntl.ioctl(fd, uapi.LOCALHOST_LIST, room)
+        listed = room[: count * uapi.localhost_client.size]
+        return [UdpClient(*one) for one in uapi.localhost_client.iter_unpack(listed)]
     return []
 
 
@@ -110,5 +105,7 @@ def add(clients: Iterable[UdpClient]) -> None:
         closing_fd(os.open(DEVICE, os.O_RDWR)) as fd,
     ):
         for one in clients:
-            packed = _CLIENT.pack(one.address, one.asked, one.asked_port, one.port, one.age_s)
-            fcntl.ioctl(fd, _LOCALHOST_ADD, packed)
+            packed = uapi.localhost_client.pack(
+                one.address, one.asked, one.asked_port, one.port, one.age_s
+            )
+            fcntl.ioctl(fd, uapi.LOCALHOST_ADD, packed)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.common.addresses import node_address
 from ssi.node.base.routes import Routes, Rule
 from ssi.node.objects.connections.buffer import DEVICE
@@ -21,7 +22,7 @@ HELD, LOST = HERE + 0xFF, HERE + 0xFE
 """The marks for a packet that is held until its release (buffer.py), and for one that is
 dropped."""
 
-CRIUS = 0xC114
+CRIUS = uapi.CRIU_MARK
 """Marks a packet that CRIU sends to a restored socket in the name of the other end."""
 
 _TABLES = 5000

@@ -13,7 +13,7 @@ import re
 import stat
 from pathlib import Path
 
-from ssi.node.base import fuse
+from ssi.common import uapi
 from ssi.node.base.fuse import Attributes, FuseEntry
 
 NUMBER_BITS = 48
@@ -36,7 +36,9 @@ def look_up(name: str) -> FuseEntry | None:
     if mode not in {stat.S_IFIFO | _PERMISSIONS, stat.S_IFCHR | _PERMISSIONS}:
         return None
     place = _PLACE | int(match[1]) << NUMBER_BITS | int(match[2], 16)
-    attributes = Attributes(place, mode, flags=fuse.FOREIGN, rdev=int(match[4], 16), links=0)
+    attributes = Attributes(
+        place, mode, flags=uapi.FUSE_ATTR_FOREIGN, rdev=int(match[4], 16), links=0
+    )
     return FuseEntry(attributes, 0.0, NAMED_S)
 
 

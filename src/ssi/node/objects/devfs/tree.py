@@ -18,6 +18,7 @@ import stat
 from collections.abc import Callable
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.common.errors import SsiError, TimedOut
 from ssi.node.base import fuse
 from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
@@ -128,7 +129,7 @@ class DeviceTree:
             info.uid,
             info.gid,
             info.mtime_ns,
-            fuse.FOREIGN if device else 0,
+            uapi.FUSE_ATTR_FOREIGN if device else 0,
             encode_device(info.rdev),
             info.links,
         )
@@ -137,7 +138,9 @@ class DeviceTree:
     def _node_entry(self, node: int) -> FuseEntry:
         here = node == self._rpc.node
         number = self._inodes.number_of(node, "")
-        attributes = Attributes(number, DIRECTORY, flags=fuse.ELSEWHERE if here else 0, links=2)
+        attributes = Attributes(
+            number, DIRECTORY, flags=uapi.FUSE_ATTR_ELSEWHERE if here else 0, links=2
+        )
         return FuseEntry(attributes, SHORT_S, SHORT_S)
 
     async def _find_entry(self, node: int, path: str) -> FuseEntry:
@@ -199,7 +202,7 @@ class DeviceTree:
 
     def _own_entry(self, home: int, path: str, status: os.stat_result) -> FuseEntry:
         number = self._inodes.number_of(-home, path)
-        flags = fuse.COVERED | (fuse.TERMINAL if path == TTY else 0)
+        flags = uapi.FUSE_ATTR_COVERED | (uapi.FUSE_ATTR_TERMINAL if path == TTY else 0)
         attributes = Attributes(
             number,
             status.st_mode,

@@ -10,10 +10,10 @@ import ctypes
 import errno
 import fcntl
 import os
-import struct
 from pathlib import Path
 from typing import Annotated
 
+from ssi.common import uapi
 from ssi.common.wire import Natural, Record, Word
 from ssi.node.base.libc import LIBC
 
@@ -21,12 +21,6 @@ DEVICE = Path("/dev/segments")
 MOST = 4096
 """SHMMNI: the most segments that a kernel has."""
 
-_SEGMENTS_BACK = 0x40085301
-_SEGMENTS_MAKE = 0x40285302
-_SEGMENTS_HOLD = 0x40085303
-_SEGMENT = struct.Struct("=ii6IiiQQQqqq")
-_TO_MAKE = struct.Struct("=iii5IQ")
-_PAIR = struct.Struct("=ii")
 
 _IPC_RMID = 0
 Identifier = Annotated[int, range(2**31)]
@@ -77,8 +71,8 @@ class IpcDevice:
 
     def list(self) -> list[Segment]:
         """Return all of this kernel's segments that are in files."""
-        data = os.read(self.fd, MOST * _SEGMENT.size)
-        return [Segment(*fields) for fields in _SEGMENT.iter_unpack(data)]
+        data = os.read(self.fd, MOST * uapi.segment.size)
+        return [Segment(*fields) for fields in uapi.segment.iter_unpack(data)]
 
     def find(self, identifier: int) -> Segment | None:
         """Return the segment with this identifier."""
@@ -86,18 +80,18 @@ class IpcDevice:
 
     def back(self, identifier: int, file: int) -> None:
         """Move a local segment into a file and hold the segment; blocks, and raises OSError."""
-        fcntl.ioctl(self.fd, _SEGMENTS_BACK, _PAIR.pack(identifier, file))
+        fcntl.ioctl(self.fd, uapi.SEGMENTS_BACK, uapi.segments_back.pack(identifier, file))
 
     def make(self, one: Segment, file: int) -> None:
         """Create a remote segment here, or update its permissions; raises OSError."""
-        packed = _TO_MAKE.pack(
+        packed = uapi.segments_make.pack(
             one.id, file, one.key, one.mode, one.uid, one.gid, one.cuid, one.cgid, one.size
         )
-        fcntl.ioctl(self.fd, _SEGMENTS_MAKE, packed)
+        fcntl.ioctl(self.fd, uapi.SEGMENTS_MAKE, packed)
 
     def hold(self, identifier: int, *, held: bool) -> None:
         """Set whether a segment stays while unused on this node; raises OSError."""
-        fcntl.ioctl(self.fd, _SEGMENTS_HOLD, _PAIR.pack(identifier, held))
+        fcntl.ioctl(self.fd, uapi.SEGMENTS_HOLD, uapi.segments_hold.pack(identifier, held))
 
 
 def remove(identifier: int) -> None:

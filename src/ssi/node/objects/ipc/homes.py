@@ -6,6 +6,7 @@ from __future__ import annotations
 import zlib
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.objects import Home, Table
 from ssi.node.ioproxy.homes import Homes
@@ -13,7 +14,6 @@ from ssi.node.ioproxy.homes import Homes
 RANGE = Path("/proc/sys/kernel/ipc_range")
 """image/kernel/patches/ipc-range.patch"""
 
-RANGE_SHIFT, RANGES = 14, 1024
 BOOTS = 8
 """The number of ranges for each node. Each boot uses one of them, from `node * BOOTS` upwards."""
 
@@ -30,7 +30,7 @@ def object_name(kind: int, identifier: int) -> str:
 
 def range_of(identifier: int) -> int:
     """Return the range of an identifier."""
-    return identifier >> RANGE_SHIFT & (RANGES - 1)
+    return identifier >> uapi.IPC_RANGE_SHIFT & (uapi.IPC_RANGES - 1)
 
 
 def claim_range(cluster: Cluster) -> None:

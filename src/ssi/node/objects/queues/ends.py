@@ -13,6 +13,7 @@ import errno
 import os
 import struct
 
+from ssi.common import uapi
 from ssi.node.base.caller import read_caller
 from ssi.node.base.fuse import FuseRequest, Op
 from ssi.node.base.fusechannel import answer_by
@@ -25,15 +26,13 @@ from ssi.node.ioproxy.opened import RemoteEnd, RemoteEnds
 from ssi.node.objects.queues.homes import QueueHomes, queue_name
 from ssi.node.objects.queues.notifications import Note, read_note
 from ssi.node.objects.queues.own import OpenQueue, OwnQueues
-from ssi.node.process.files.device import CONTROLLED, IOCTL, OPEN, OPENED_HERE, RELEASE
+from ssi.node.process.files.device import CONTROLLED, IOCTL, NAMES, OPEN, OPENED_HERE, RELEASE
 from ssi.node.process.table.recovery import Recovery
 
 AWAIT = 1 << 58
 """Set in the number of a request's follow-up call."""
 
-_NO_ATTRIBUTES = bytes(16)
-_WORDS = struct.Struct("=qII")
-"""The deadline and the priority of a call on a message queue."""
+_NO_ATTRIBUTES = bytes(uapi.mq_opened.size)
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -61,10 +60,10 @@ class QueueEnds(RemoteEnds[QueueEnd]):
         self._tasks = Tasks()
         self.answer = answer_by(
             {
-                Op.TMPFILE: self._open,
+                Op.MQ_OPEN: self._open,
                 Op.RELEASE: self._release,
                 Op.IOCTL: self._notify,
-                **dict.fromkeys((Op.RENAME, Op.RMDIR, Op.SYNCFS, Op.UNLINK), self._serve_name),
+                **dict.fromkeys(NAMES - {Op.MQ_OPEN}, self._serve_name),
             }
         )
         recovery.on_restart.append(self._on_restart)
@@ -148,13 +147,13 @@ class QueueEnds(RemoteEnds[QueueEnd]):
         name = request.payload.removesuffix(b"\0")
         known = queue_name(name)
         match request.op:
-            case Op.RENAME:  # a process that `_open` let create a queue has finished its attempt
+            case Op.MQ_MADE:
                 await self._homes.end_making(known)
-            case Op.RMDIR:  # the kernel has removed a queue of its own
+            case Op.MQ_UNLINKED:
                 await self._homes.release_if_gone(known)
-            case Op.SYNCFS:  # a process has changed the local queue with this inode
+            case Op.MQ_CHANGED:
                 await self._own.replicate_change(*struct.unpack("=Q", request.payload))
-            case Op.UNLINK:  # a process removes a name that this kernel does not have
+            case Op.MQ_UNLINK:
                 if self._homes.is_here(known) and not self._homes.exists(known):
                     raise FileNotFoundError(errno.ENOENT, "no such queue")
                 await self._unlink(request.number, request.pid, name)
@@ -209,7 +208,8 @@ class QueueEnds(RemoteEnds[QueueEnd]):
     async def _notify(self, request: FuseRequest) -> bytes:
         """Register the caller for a notification; a call without an event unregisters it."""
         handle, _, _, argument, given, _ = IOCTL.unpack_from(request.payload)
-        event = request.payload[IOCTL.size + _WORDS.size : IOCTL.size + given] if argument else None
+        start = IOCTL.size + uapi.mq_call.size
+        event = request.payload[start : IOCTL.size + given] if argument else None
         end = self._find(handle)
         if end is None:
             raise OSError(errno.EIO, "the queue is not open")

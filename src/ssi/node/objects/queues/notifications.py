@@ -6,8 +6,8 @@ from __future__ import annotations
 import ctypes
 import errno
 import socket
-import struct
 
+from ssi.common import uapi
 from ssi.common.wire import Value
 from ssi.node.base.caller import read_caller
 from ssi.node.base.surviving import surviving
@@ -23,8 +23,6 @@ SI_MESGQ = -3
 # The last byte of the cookie for which the C library's thread waits.
 NOTIFY_WOKENUP = b"\1"
 NOTIFY_REMOVED = b"\2"
-
-_EVENT = struct.Struct("=IIQ32s")
 
 
 class Note(Value):
@@ -55,8 +53,8 @@ class Note(Value):
 
 
 def read_note(event: bytes, thread: int, number: int) -> Note:
-    """Return the caller's registration (struct cuse_mq_event); raises OSError."""
-    how, signal, value, cookie = _EVENT.unpack(event)
+    """Return the caller's registration (struct ssi_mq_event); raises OSError."""
+    how, signal, value, cookie = uapi.mq_event.unpack(event)
     pid = read_caller(thread).pid
     port = _find_port(pid, signal) if how == SIGEV_THREAD else 0
     return Note(number, pid, how, signal, value, cookie.hex(), port)

@@ -13,6 +13,7 @@ import os
 import stat
 from urllib.parse import unquote_to_bytes
 
+from ssi.common import uapi
 from ssi.common.errors import SsiError
 from ssi.node.base import fuse
 from ssi.node.base.fuse import Attributes, FuseEntry, FuseRequest, Op
@@ -84,7 +85,7 @@ class QueueTree:
             len(text),
             file.uid,
             file.gid,
-            flags=fuse.ELSEWHERE if here else fuse.UNSIZED,
+            flags=uapi.FUSE_ATTR_ELSEWHERE if here else uapi.FUSE_ATTR_UNSIZED,
         )
         return attributes, text
 

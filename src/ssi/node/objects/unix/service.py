@@ -111,7 +111,7 @@ class UnixSockets:
         self._sending: dict[tuple[bytes, Peer, SocketName], tuple[int, int]] = {}
         """The id and number of each datagram proxy socket, by file, sender and sender's name."""
         io_proxy.on_close[ObjectKind.SOCKET] = self._forget
-        device.handlers[fuse.Op.BMAP] = self._serve
+        device.handlers[fuse.Op.FIND_SOCKET] = self._serve
         ics.serve(
             FindSocket.answered_by(self._answer_find),
             ConnectSocket.answered_by(self._answer_connect),

@@ -16,8 +16,10 @@ import os
 import struct
 from collections.abc import Awaitable, Callable
 
+from ssi.common import uapi
 from ssi.common.wire import Value
 from ssi.node.base.caller import judged, write_memory
+from ssi.node.base.features import kernel_number
 from ssi.node.ioproxy.ioproxy import IoProxy
 from ssi.node.userland.launcher import LISTENER, Launcher
 
@@ -26,8 +28,6 @@ logger = logging.getLogger(__name__)
 # linux/seccomp.h
 SECCOMP_IOCTL_NOTIF_SEND = 0xC0182101
 SECCOMP_IOCTL_NOTIF_ID_VALID = 0x40082102
-SECCOMP_IOCTL_NOTIF_SIGNALLED = 0x40082105
-"""image/kernel/patches/seccomp-tell-signals.patch"""
 SECCOMP_IOCTL_NOTIF_ADDFD = 0x40182103
 SECCOMP_ADDFD_FLAG_SEND = 2
 _SECCOMP_USER_NOTIF_FLAG_CONTINUE = 1
@@ -115,10 +115,9 @@ class Listener:
 
     def is_signalled(self, call: HeldCall) -> bool:
         """Return whether the caller has received a signal since ssid took the call, or is gone."""
+        command = kernel_number(uapi.SECCOMP_SIGNALLED)
         try:
-            return bool(
-                fcntl.ioctl(self._fd, SECCOMP_IOCTL_NOTIF_SIGNALLED, bytearray(_ID.pack(call.id)))
-            )
+            return bool(fcntl.ioctl(self._fd, command, bytearray(_ID.pack(call.id))))
         except OSError as error:
             return error.errno == errno.ENOENT
 

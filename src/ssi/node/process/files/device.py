@@ -26,9 +26,10 @@ from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Protocol
 
+from ssi.common import uapi
 from ssi.common.errors import SsiError
 from ssi.common.wire import Value
-from ssi.node.base import faults, fuse
+from ssi.node.base import faults, features, fuse
 from ssi.node.base.fuse import DIRECT_IO, Op
 from ssi.node.base.fusechannel import Answer
 from ssi.node.base.libc import syscall
@@ -65,14 +66,11 @@ SERVES = f"DEVNAME={NAME}\0FIFOS={ROOT_TYPE}\0FOREIGN=1\0QUEUES=1\0".encode()
 WHOSE = 0x80085301
 """A private ioctl, for ssid alone, that returns a descriptor's handle."""
 
-OPENED_HERE = fuse.pack_open(0, 1 << 16)
+OPENED_HERE = fuse.pack_open(0, uapi.FOPEN_HERE)
 """The reply to an open for which the kernel is to use its own pipe or queue."""
 
-NAMES = {Op.RENAME, Op.UNLINK, Op.RMDIR, Op.TMPFILE, Op.SYNCFS}
-"""The operations on the names of message queues.
-
-SYNCFS refers to an inode instead (image/kernel/patches/mqueue-elsewhere.patch).
-"""
+NAMES = {Op.MQ_OPEN, Op.MQ_MADE, Op.MQ_UNLINK, Op.MQ_UNLINKED, Op.MQ_CHANGED}
+"""The requests about message queues that have no descriptor."""
 
 CUSE_UNRESTRICTED_IOCTL = 1
 FUSE_IOCTL_RETRY = 4
@@ -301,6 +299,7 @@ class Device:
 
     def _take(self, packet: bytes, about: int) -> None:
         _, op, unique, node, uid, _, thread, _, _ = fuse.HEAD.unpack_from(packet)
+        op = features.identify_kernel().opcodes.get(op, op)
         request = _PassedRequest(unique, op, node, uid, thread, packet[fuse.HEAD.size :], about)
         if op != Op.INTERRUPT:
             self._tasks.start(self._attend(request))

@@ -14,6 +14,7 @@ import logging
 import os
 import re
 
+from ssi.common import uapi
 from ssi.node.base.processes import list_userland
 from ssi.node.base.smallfiles import read_record
 from ssi.node.base.surviving import surviving
@@ -21,14 +22,13 @@ from ssi.node.process.files.device import duplicated
 
 logger = logging.getLogger(__name__)
 
-_GFS2_IOC_FLOCK_BY = 0x4703
 _HELD = re.compile(r"^flock-by-other:\t(\d)$", re.MULTILINE)
 _LOCKER = re.compile(r"^cuse-handle:\t(\d+)$", re.MULTILINE)
 
 
 def lock_by(fd: int, locker: int) -> None:
     """Make the file `fd` forward flock() to the descriptor `locker`; raises OSError."""
-    fcntl.ioctl(fd, _GFS2_IOC_FLOCK_BY, locker)
+    fcntl.ioctl(fd, uapi.GFS2_FLOCK_BY, locker)
 
 
 def find_held(pid: int, fd: int) -> int:

@@ -10,13 +10,12 @@ import fcntl
 import os
 import re
 import stat
-import struct
 
+from ssi.common import uapi
 from ssi.common.wire import Natural, Record
 from ssi.node.base import features
 from ssi.node.base.smallfiles import closing_fd, on_failure, read_record
 
-_CUSE_IOC_AS_PIPE = 0x40205302
 _SHOWN = re.compile(r"^as-pipe:\t(.*)$", re.MULTILINE)
 
 
@@ -46,9 +45,9 @@ def show_as(fd: int, pipe: Pipe | None) -> int:
     """
     if pipe is None or not features.PIPES:
         return fd
-    shown = bytearray(struct.pack("=4Q", pipe.inode, pipe.device, pipe.uid, pipe.gid))
+    shown = bytearray(uapi.cuse_pipe.pack(pipe.inode, pipe.device, pipe.uid, pipe.gid))
     with closing_fd(fd):
-        new = int(fcntl.ioctl(fd, _CUSE_IOC_AS_PIPE, shown))
+        new = int(fcntl.ioctl(fd, uapi.CUSE_AS_PIPE, shown))
     with on_failure(lambda: os.close(new)):
         os.fchmod(new, pipe.mode)
     return new

@@ -12,11 +12,10 @@ import fcntl
 import struct
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.node.process.files.device import duplicated
 
 MOST = 2**64
-_GFS2_IOC_SHARE_POS = 0xC0084701
-_GFS2_IOC_FIND_POS = 0x80084702
 _NUMBER = struct.Struct("=Q")
 
 
@@ -25,18 +24,18 @@ def share(fd: int, number: int = 0) -> int:
 
     If `number` is given, the file joins the shared offset with that ID.
     """
-    (given,) = _NUMBER.unpack(fcntl.ioctl(fd, _GFS2_IOC_SHARE_POS, _NUMBER.pack(number)))
+    (given,) = _NUMBER.unpack(fcntl.ioctl(fd, uapi.GFS2_SHARE_POS, _NUMBER.pack(number)))
     return int(given)
 
 
 def share_of(pid: int, fd: int) -> int:
     """Share the offset of a process's file; return its ID, or 0 if that is impossible (tmpfs)."""
-    return _ask(pid, fd, _GFS2_IOC_SHARE_POS)
+    return _ask(pid, fd, uapi.GFS2_SHARE_POS)
 
 
 def find_of(pid: int, fd: int) -> int:
     """Return the ID of the offset that a process's file already shares, or 0."""
-    return _ask(pid, fd, _GFS2_IOC_FIND_POS)
+    return _ask(pid, fd, uapi.GFS2_FIND_POS)
 
 
 def refresh_all(pid: int) -> None:

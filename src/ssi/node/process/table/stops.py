@@ -5,13 +5,10 @@ from __future__ import annotations
 
 import contextlib
 
+from ssi.common import uapi
 from ssi.common.wire import Natural, Record
 from ssi.node.base.processes import read_status
 from ssi.node.process.table.waking import queue_continue
-
-_SET_STOP = 0x552
-_SET_CONTINUATION = 0x553
-_SEEM_STOPPED = 0x554
 
 
 class Stops(Record):
@@ -36,7 +33,8 @@ def restore_stops(pid: int, stops: Stops, *, is_child_proxy: bool) -> None:
     if read_stops(pid) is None:
         return  # an unpatched kernel would continue the child
     if not is_child_proxy:
-        queue_continue(pid, _SET_STOP if stops.is_stopped else _SET_CONTINUATION, stops.pending)
+        how = uapi.SET_STOP if stops.is_stopped else uapi.SET_CONTINUATION
+        queue_continue(pid, how, stops.pending)
     elif stops.is_stopped != bool(stops.pending):
         # The parent believes the child to be stopped. The child's node repeats the last change.
-        queue_continue(pid, _SEEM_STOPPED)
+        queue_continue(pid, uapi.SEEM_STOPPED)

@@ -8,6 +8,7 @@ import os
 import signal
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.node.base.libc import syscall
 from ssi.node.base.processes import START, read_stat, read_status, state_of
 from ssi.node.process.lifecycle.ghost import Ghost, Sight
@@ -16,8 +17,6 @@ from ssi.node.process.local.signals import make_info
 
 PROGRAM = "/usr/bin/onnode"
 _SYS_RT_SIGQUEUEINFO = 129  # x86-64
-_CONTINUE_QUIETLY = 0x551
-"""The si_errno of a SIGCONT that the parent is not told of (continue-quietly.patch)."""
 
 
 def look(ghost: Ghost) -> Sight:
@@ -65,7 +64,7 @@ def is_stopped(pid: int) -> bool:
 
 def wake(pid: int, *, quietly: bool = True) -> None:
     """Send a SIGCONT that the ghost does not forward; if `quietly`, the parent is not told."""
-    queue_continue(pid, _CONTINUE_QUIETLY if quietly else 0)
+    queue_continue(pid, uapi.CONTINUE_QUIETLY if quietly else 0)
 
 
 def queue_continue(pid: int, how: int, value: int = OWN_SIGNAL) -> None:

@@ -13,8 +13,10 @@ import os
 import struct
 from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 
+from ssi.common import uapi
 from ssi.common.addresses import LOOPBACKS, is_ipv6, loopback_alias, node_address, pack
 from ssi.common.wire import Value
+from ssi.node.base import features, unversioned
 from ssi.node.base.routes import RT_TABLE_LOCAL, RT_TABLE_MAIN, Routes
 from ssi.node.cluster.state.listeners import EVERY_PORT, Port, Protocol, share_ports
 from ssi.node.cluster.state.state import State
@@ -26,26 +28,21 @@ from ssi.node.services.address.named import choose_detours
 
 logger = logging.getLogger(__name__)
 
-MOVING = 255
+MOVING = uapi.LOCALHOST_MOVING
 """A value in place of a node number, which makes the kernel block the port's clients."""
-
-_HEAD = struct.Struct("=III")
-_NEWS = struct.Struct("=QQ32H")
-_LOCALHOST_REPORTED = 0x4C70
-_LOCALHOST_FULL = 0x4C71
 
 
 class Mark(enum.IntEnum):
     """A flag for a TCP port in the kernel's table. The first three concern quiet listeners."""
 
-    TOLD = 1
+    TOLD = uapi.LOCALHOST_TOLD
     """The port is watched: the kernel must tell ssid about each new listener immediately."""
-    TRUSTED = 2
+    TRUSTED = uapi.LOCALHOST_TRUSTED
     """The table lists all servers of the port."""
-    BALANCED = 3
+    BALANCED = uapi.LOCALHOST_BALANCED
     """A client of the cluster addresses of one address family causes no miss on this node."""
-    NAMED = 4
-    HOSTED = 5
+    NAMED = uapi.LOCALHOST_NAMED
+    HOSTED = uapi.LOCALHOST_HOSTED
     """The port's unit has the host name of one node, and runs on another."""
 
 
@@ -62,7 +59,9 @@ class News(Value):
 
 def parse_news(data: bytes) -> News:
     """Return the news; a kernel without quiet listeners sends only the counts."""
-    changed, awaited, *missed = _NEWS.unpack(data.ljust(_NEWS.size, b"\0"))
+    changed, awaited, *missed = uapi.localhost_news.unpack(
+        data.ljust(uapi.localhost_news.size, b"\0")
+    )
     return News(changed, awaited, {*missed} - {0})
 
 
@@ -98,28 +97,40 @@ def choose_servers(state: State, own: int, address: str) -> Iterator[tuple[Port,
             yield port, min(others)
 
 
+def _pack_port(
+    port: int, node: int = 0, mark: int = 0, *, udp: bool = False, ipv6: bool = False
+) -> int:
+    return (
+        port << uapi.LOCALHOST_PORT_SHIFT
+        | mark << uapi.LOCALHOST_MARK_SHIFT
+        | udp << uapi.LOCALHOST_UDP_SHIFT
+        | ipv6 << uapi.LOCALHOST_IPV6_SHIFT
+        | node
+    )
+
+
 def render_table(
     state: State, own: int, addresses: Collection[str], marks: Iterator[Marked], *, has_quiet: bool
 ) -> bytes:
     """Return the table for the kernel of node `own`; `addresses` are the cluster's."""
     ports = [
-        port.number << 16 | (port.protocol is Protocol.UDP) << 9 | is_ipv6(address) << 8 | node
+        _pack_port(port.number, node, udp=port.protocol is Protocol.UDP, ipv6=is_ipv6(address))
         for address in LOOPBACKS
         for port, node in choose_servers(state, own, address)
     ]
-    ports += (port << 16 | mark << 10 | ipv6 << 8 for mark, port, ipv6 in marks)
+    ports += (_pack_port(port, mark=mark, ipv6=ipv6) for mark, port, ipv6 in marks)
     for port, (named, node) in choose_detours(state).items():
-        ports += port << 16 | Mark.NAMED << 10 | named, port << 16 | Mark.HOSTED << 10 | node
+        ports += _pack_port(port, named, Mark.NAMED), _pack_port(port, node, Mark.HOSTED)
     ports.sort()
     reported = state.listeners.find(own, state.view.boot_of(own)).ports
     room = max(0, share_ports(state.view) - sum(map(len, reported.values())))
     others = (one for one in state.listeners.list_living(state.view) if one.node != own)
     paths = sorted((path, one.node) for one in others for path in one.paths)
+    prefix = pack(loopback_alias(own, ipv6=True))[:12]
+    head = uapi.localhost_table.pack(own, len(addresses), len(ports), room, prefix)
     return b"".join(
         (
-            _HEAD.pack(own, len(addresses), len(ports)),
-            struct.pack("=I", room) if has_quiet else b"",
-            pack(loopback_alias(own, ipv6=True))[:12],
+            head if has_quiet else unversioned.drop_room(head),
             *((MAPPED + pack(address))[-16:] for address in addresses),
             struct.pack(f"={len(ports)}I", *ports),
             *(bytes([node]) + os.fsencode(path) + b"\0" for path, node in paths),
@@ -142,8 +153,7 @@ class Localhost:
             line.add_address(loopback_alias(node, ipv6=True), LOOPBACK)
         self.fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
         """Becomes readable when `read_news` has something new."""
-        self.has_quiet = len(os.read(self.fd, _NEWS.size)) == _NEWS.size
-        """False if a physical node's kernel predates quiet listeners, and so ignores marks."""
+        self.read_news()  # the kernel takes the last reader for the daemon
 
     def close(self) -> None:
         """Close the device. The table stays in force, and new servers stop waiting for ssid."""
@@ -151,11 +161,11 @@ class Localhost:
 
     def read_news(self) -> News:
         """Return the news, without waiting."""
-        return parse_news(os.read(self.fd, _NEWS.size))
+        return parse_news(os.read(self.fd, uapi.localhost_news.size))
 
     def release(self, change: int, *, is_full: bool) -> None:
         """Let the servers up to this change return from listen() or bind(), or fail there."""
-        fcntl.ioctl(self.fd, _LOCALHOST_FULL if is_full else _LOCALHOST_REPORTED, change)
+        fcntl.ioctl(self.fd, uapi.LOCALHOST_FULL if is_full else uapi.LOCALHOST_REPORTED, change)
 
     def update(self, state: State, trusted: Set[int], balanced: Balanced) -> None:
         """Update the kernel's table and routes to match `state`."""
@@ -168,7 +178,9 @@ class Localhost:
             self._add_routes(living - (self._living or set()) - {self._node})
             addresses = state.addresses.find_all(self._initial)
             marks = choose_marks(state, self._node, trusted, balanced)
-            table = render_table(state, self._node, addresses, marks, has_quiet=self.has_quiet)
+            table = render_table(
+                state, self._node, addresses, marks, has_quiet=bool(features.QUIET)
+            )
             os.write(self.fd, table)
             if self._living is None or self._living - living:
                 _end_orphans(living)

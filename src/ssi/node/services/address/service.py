@@ -205,7 +205,7 @@ class ClusterAddress:
             except (OSError, SsiError) as error:
                 logger.error("cannot serve the cluster addresses: %s", error)
                 return
-            has_misses = localhost is not None and localhost.has_quiet
+            has_misses = localhost is not None and bool(features.QUIET)
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._report_ports(localhost))
                 group.create_task(self._misses.run(has_misses=has_misses))

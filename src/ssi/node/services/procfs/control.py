@@ -21,6 +21,7 @@ import errno
 import stat
 from collections.abc import Awaitable, Callable, Mapping
 
+from ssi.common import uapi
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import parse_node
 from ssi.node.base import fuse
@@ -70,7 +71,7 @@ class Control:
     @staticmethod
     def entry_of(place: ControlPlace) -> FuseEntry:
         """Return the entry at `place`."""
-        flags = fuse.UNSIZED if place.name == CANTMOVE else 0
+        flags = uapi.FUSE_ATTR_UNSIZED if place.name == CANTMOVE else 0
         return FuseEntry(Attributes(place.node, _MODES[place.name], flags=flags), LONG_S, 0.0)
 
     async def _look_up(self, request: FuseRequest, place: ControlPlace) -> bytes:

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator
 from pathlib import Path
 from typing import TypeVar
 
+from ssi.common import uapi
 from ssi.common.wire import Value
 from ssi.node.base import fuse
 from ssi.node.base.caller import MAX_PID, Caller, read_caller
@@ -252,12 +253,12 @@ class ProcTree:
             mode = self._modes[name]
         else:
             mode = self._modes[name] = os.lstat(f"/proc/{name}").st_mode
-        attributes = Attributes(local_node(name), mode, flags=fuse.ELSEWHERE)
+        attributes = Attributes(local_node(name), mode, flags=uapi.FUSE_ATTR_ELSEWHERE)
         return FuseEntry(attributes, name_s, LONG_S)
 
     def _remote(self, place: ProcPath, node: int, row: ProcRow) -> FuseEntry:
         """Return the entry for a path of a remote process."""
-        size, flags = 0, fuse.UNSIZED if stat.S_ISREG(place.mode) else 0
+        size, flags = 0, uapi.FUSE_ATTR_UNSIZED if stat.S_ISREG(place.mode) else 0
         name_s, attributes_s = LONG_S if place.number < 0 else 0.0, 0.0
         if not place.name:
             name_s = attributes_s = self._choose_timeout(place.pid)
@@ -284,7 +285,7 @@ class ProcTree:
             if f"{SYSVIPC}/{name}" not in TABLES:
                 raise FileNotFoundError(errno.ENOENT, name)
             number = system_node(f"{SYSVIPC}/{name}")
-            return FuseEntry(Attributes(number, FILES, flags=fuse.UNSIZED))
+            return FuseEntry(Attributes(number, FILES, flags=uapi.FUSE_ATTR_UNSIZED))
         directory, node, row = await self._find(request.node)
         place = directory.child(name)
         if place.number >= 0 and not place.below:
@@ -301,7 +302,7 @@ class ProcTree:
                 return self._local(name, 0.0)
             if name == SYSVIPC:
                 return FuseEntry(Attributes(system_node(name), DIRECTORY))
-            return FuseEntry(Attributes(system_node(name), FILES, flags=fuse.UNSIZED))
+            return FuseEntry(Attributes(system_node(name), FILES, flags=uapi.FUSE_ATTR_UNSIZED))
         if not is_number(name):
             return self._local(name, LONG_S)
         return await self._look_up_process(request, int(name))

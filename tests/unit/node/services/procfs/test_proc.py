@@ -18,6 +18,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from ssi.common import uapi
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import decode, encode, load
 from ssi.node.base import fuse
@@ -101,7 +102,9 @@ def test_what_is_no_request_is_refused(data: bytes) -> None:
 
 
 def test_sizes_are_the_kernels() -> None:
-    attributes = fuse.Attributes(9, DIRECTORY_MODE, 10, 1, 2, 3_000_000_004, fuse.ELSEWHERE)
+    attributes = fuse.Attributes(
+        9, DIRECTORY_MODE, 10, 1, 2, 3_000_000_004, uapi.FUSE_ATTR_ELSEWHERE
+    )
     assert len(attributes.pack()) == 88
     assert len(fuse.FuseEntry(attributes).pack()) == 128 == len(fuse.NO_ENTRY)
     assert len(fuse.pack_attributes(attributes, 1.5)) == 104
