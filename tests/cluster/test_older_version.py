@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This version opens the root, files and checkpoints that an older version has kept."""
+"""This version opens the root, files and checkpoints of older versions, and boots their kernels."""
 
 from __future__ import annotations
 
@@ -12,17 +12,20 @@ import pytest
 
 from ssi.testing import wait_until
 from support.clocks import predict_readings
-from support.clusters import Cluster, Images, Ssi, make_home
+from support.clusters import Cluster, Images, Ssi, make_home, started
 from support.history import build_commit, unpack_commit
 from support.jobs import AWAIT, Desk
 from support.longjobs import COUNT, CountingJob
 from support.person import Person
-from support.programs import install
+from support.programs import check_renumbered, install, list_missing_features
 
 COMMITS = ("91dd7fe5", "75db9b1")
 """The last commit on Linux 7.2, and the first whose clusters every later version opens."""
 
 BUILD_S = 1800
+
+SINCE_0F81BEBA = "origins trusted securebits changes"
+SINCE_91DD7FE5 = "gfs2 dentries device run pipes substitutes rebind room gates names transfers"
 
 WRITE = """
 set -e
@@ -159,3 +162,18 @@ def test_its_long_jobs_and_saved_trees_continue(older: Ssi, person: Person, imag
             job.wait_saved()
             job.finish_counting()
             assert job.run(1, "grep -c beginning job/log") == "1\n"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(2 * BUILD_S)
+@pytest.mark.parametrize(
+    ("older", "lacks"),
+    [("0f81beba", SINCE_0F81BEBA), ("91dd7fe5", f"{SINCE_91DD7FE5} {SINCE_0F81BEBA}")],
+    indirect=["older"],
+    ids=["0f81beba", "91dd7fe5"],
+)
+def test_its_kernel_works(older: Ssi, lacks: str, ssi: Ssi) -> None:
+    kernel = older.person.home / "cache/ssi/images/kernel/linux"
+    with started(ssi, 2, "--kernel", str(kernel)) as cluster:
+        assert list_missing_features(cluster) == set(lacks.split())
+        check_renumbered(cluster, has_trees="rebind" not in lacks)

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 from ssi.host.build import native
@@ -18,6 +19,21 @@ def install(cluster: Cluster, name: str, directory: Path) -> str:
     script = 'cat >"$0" && chmod 755 "$0"'
     cluster.run(1, "sh", "-c", script, path, given=program.read_bytes())
     return path
+
+
+def list_missing_features(cluster: Cluster) -> set[str]:
+    """Return the features that node 1 lacks."""
+    rows = json.loads(cluster.run(1, "cluster", "features", "--json"))
+    return {row["feature"] for row in rows if row["present"] == "no"}
+
+
+def check_renumbered(cluster: Cluster, *, has_trees: bool = True) -> None:
+    """Use the requests that have other numbers in an unversioned kernel."""
+    program = (TOP / "tests/programs/renumbered.py").read_bytes()
+    checks = ["queues", "sockets", "programs", "semaphores", *(["trees"] if has_trees else [])]
+    script = 'cat >"$0" && python3 "$0" "$@"'
+    names = (f"check_{name}" for name in checks)
+    cluster.run(1, "sh", "-c", script, "/root/renumbered.py", *names, given=program)
 
 
 def render_sleep(seconds: int = 1000, through: str = "") -> str:
