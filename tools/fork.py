@@ -26,7 +26,8 @@ from ssi.host.build.options import Report
 from ssi.host.build.patches import FUZZ, PATCHES, apply_patch, read_kernel_version
 from ssi.host.build.releases import find_version
 from ssi.host.build.series import read_series
-from ssi.host.build.source import unpack_source
+from ssi.host.build.source import INTERFACE_IN_TREE, unpack_source
+from ssi.host.paths import INTERFACE
 
 LINUX = "linux"
 BRANCH = "ssi"
@@ -189,6 +190,13 @@ def unpack_project(project: Project, source: Path | None, tree: Path, report: Re
     return f"{project.name} {debsource.read_version(source)}"
 
 
+def link_interface(tree: Path) -> None:
+    """Let Linux compile in `tree`. The header that the patches include is not on the branch."""
+    (tree / INTERFACE_IN_TREE).parent.mkdir(parents=True, exist_ok=True)
+    (tree / INTERFACE_IN_TREE).symlink_to(INTERFACE)
+    write_file(tree / ".git/info/exclude", f"/{INTERFACE_IN_TREE}\n")
+
+
 def make_branch(target: Path, project: Project, source: Path | None, report: Report) -> None:
     """Make the repository `target`. After an error, nothing of it is left."""
     if target.exists():
@@ -199,6 +207,8 @@ def make_branch(target: Path, project: Project, source: Path | None, report: Rep
         git(tree, "init", f"--initial-branch={project.name}")
         git(tree, "add", "--all", "--force")
         git(tree, "commit", "--quiet", f"--message={version}")
+        if project.name == LINUX:
+            link_interface(tree)
         report.step("commit the patches")
         git(tree, "switch", "--create", BRANCH)
         git(tree, "config", DIGEST_KEY, digest_directory(project.patches))

@@ -14,7 +14,7 @@ from ssi.common.errors import SsiError
 from ssi.host.build.options import Report
 from ssi.host.build.patched import NAMES, read_program
 from ssi.host.build.patches import PATCHES
-from ssi.host.paths import TOP
+from ssi.host.paths import INTERFACE, TOP
 from support.company import make_source_package
 
 SPEC = importlib.util.spec_from_file_location("fork", TOP / "tools/fork.py")
@@ -116,6 +116,7 @@ def test_a_round_trip_changes_nothing(fork):
     assert fork.git("log", "--format=%s") == "fs: be fast\nfs: fix a line\nLinux 7.3.0\n"
     assert fork.export() == []
     assert tool.read_directory(fork.patches) == FILES
+    assert (fork.tree / "include/uapi/linux/ssi.h").samefile(INTERFACE)
 
 
 @pytest.mark.parametrize("name", ["linux", *NAMES])
@@ -177,7 +178,7 @@ def test_a_program_gets_its_first_patch_and_moves_to_a_new_version(tmp_path):
 
     files = {"fs/a.c": LINUX["fs/a.c"].replace("line 13", "renamed")}
     new = make_source_package(tmp_path, "daemon", "2.0-1", files, {"fix.patch": FIX})
-    with pytest.raises(SsiError, match=r"fast\.patch does not apply to .*daemon 2\.0-1"):
+    with pytest.raises(SsiError, match=r"fast\.patch does not apply to daemon 2\.0-1"):
         tool.make_branch(tmp_path / "again", project, new, Report())
     assert tool.update_base(tree, project, new, Report()) == "daemon 2.0-1"
     tool.git(tree, "rebase", "daemon")
