@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 from ssi.common.errors import BuildError
-from ssi.host.build.patches import apply_patch
+from ssi.host.build.patches import apply_patch, read_patches
 from ssi.host.build.plan import remove
 from ssi.host.build.source import unpack_source
 
@@ -31,12 +31,6 @@ def strip_revision(version: str) -> str:
     return version.rpartition("-")[0].rpartition(":")[2]
 
 
-def list_series(directory: Path) -> list[Path]:
-    """Return the patches of the series file in `directory`."""
-    lines = (directory / "series").read_text().splitlines()
-    return [directory / name for line in lines if (name := line.partition("#")[0].strip())]
-
-
 def unpack_source_package(dsc: Path, target: Path) -> None:
     """Make `target` the source tree with Debian's patches; the archives are next to `dsc`."""
     names = _read_field(dsc, "Files").split()[2::3]
@@ -48,5 +42,5 @@ def unpack_source_package(dsc: Path, target: Path) -> None:
     remove(target / "debian")
     unpack_source(dsc.with_name(debian), target / "debian")
     if (target / "debian/patches/series").exists():
-        for patch in list_series(target / "debian/patches"):
+        for patch in read_patches(directory=target / "debian/patches"):
             apply_patch(patch, target, dsc.name, fuzz=0)

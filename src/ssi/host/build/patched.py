@@ -24,7 +24,7 @@ from ssi.host.build.deb import merge_deb, unpack_tar
 from ssi.host.build.digest import digest_files
 from ssi.host.build.mirrors import find_mirror, find_security
 from ssi.host.build.options import SUITE, Report
-from ssi.host.build.patches import apply_patch
+from ssi.host.build.patches import apply_patch, read_patches
 from ssi.host.build.plan import Artifact, locked, make_work_dir, remove
 from ssi.host.build.source import update_tree
 from ssi.host.paths import IMAGE, TOP
@@ -187,7 +187,7 @@ def _patch(program: Program, dsc: Path, tree: Path) -> None:
             hint=HINT,
         )
     debsource.unpack_source_package(dsc, tree)
-    for patch in debsource.list_series(program.patches):
+    for patch in read_patches(directory=program.patches):
         try:
             apply_patch(patch, tree, f"{program.name} {version}")
         except BuildError as error:

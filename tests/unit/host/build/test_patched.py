@@ -129,7 +129,7 @@ def test_a_security_update_comes_with_the_userlands_packages(world):
 @pytest.mark.parametrize(
     ("version", "changed", "words"),
     [
-        ("1.0-2", "ours", r"ours\.patch does not apply to .*dlm 1\.0-2"),
+        ("1.0-2", "ours", r"ours\.patch does not apply to dlm 1\.0-2"),
         ("1.1-1", "upstream", r"Debian has dlm 1\.1-1, but SSI's patches are for 1\.0"),
     ],
 )
