@@ -230,7 +230,9 @@ _MOST_BY_COUNT: dict[str, dict[int, float]] = {
 def _list_sizes() -> Iterator[Goal]:
     for what, limits in _MOST_BY_COUNT.items():
         for count in _COUNTS:
-            yield Goal(f"{count} nodes: {what}", most=limits.get(count))
+            yield Goal(f"{count} nodes: {what}", "4 nodes", most=limits.get(count))
+    yield Goal("100 nodes: start", "32 nodes", most=3.3)
+    yield Goal("100 nodes: from a crash to the next write", "32 nodes", most=4)
     yield Goal("32 nodes: 2000 system calls on each")
 
 

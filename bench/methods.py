@@ -139,8 +139,9 @@ A C program repeats a call that involves no other node. The rows for `bind` and 
         "From 4 to 100 nodes",
         """
 A cluster of each size starts once, with default options and a fresh root disk. Each command runs
-five times on node 1. For the crash, the last node is killed while it has the lock of a file, which
-node 1 then writes and syncs. `onnode` should not depend on the size, so its goal is a ratio of 1.
+five times on node 1. For a crash, the last node is killed while it has the lock of a file, which
+node 1 then writes and syncs; the figure is the median of three crashes.
+`onnode` should not depend on the size, so its goal is a ratio of 1.
 PSS is the proportional set size on the host. The last row shows the gain from letting the kernels
 run in [time slices](../docs/internals/size.md).""",
     ),

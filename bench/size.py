@@ -27,6 +27,9 @@ from support.clusters import Cluster, run_in_ramdisk
 
 SETTLE_S, IDLE_S, SERVICES_S = 15, 16, 1800
 CALLS = 5
+CRASHES = 3
+LARGE, LARGEST = 32, 100
+"""The sizes whose ratio shows which costs grow faster than the number of nodes."""
 TURNS_AT = 32
 CALLING = "onall dd if=/dev/zero of=/dev/null count=1000 status=none"
 
@@ -86,6 +89,31 @@ def report_turns(cluster: Cluster) -> None:
     report(what, "ms", times[TURN_NS], "without time slices", times[0])
 
 
+def measure_crashes(cluster: Cluster, count: int) -> float:
+    """Crash the last nodes one by one, report the phases, and return the median recovery time."""
+    recoveries = []
+    for victim in range(count, count - CRASHES, -1):
+        wait_for_services(cluster, victim)
+        recoveries.append(time_recovery(cluster, victim))
+    if len(cluster.status()) != count - CRASHES:
+        raise SystemExit(cluster.ssi("ls"))
+    wholes = [sum(phases.values()) for phases in recoveries]
+    for phase in recoveries[0]:
+        times = [phases[phase] for phases in recoveries]
+        report(f"{count} nodes: recovery, {phase}", "s", times, "all phases", wholes)
+    return statistics.median(wholes)
+
+
+def report_growth(largest: Figures, large: Figures) -> None:
+    """Compare the start and the recovery of the two sizes."""
+    start, recovery = ("start, per node", "s"), (WHOLE, "s")
+    for what, ours, theirs in (
+        ("start", LARGEST * largest[start], LARGE * large[start]),
+        (WHOLE, largest[recovery], large[recovery]),
+    ):
+        report(f"{LARGEST} nodes: {what}", "s", [ours], f"{LARGE} nodes", [theirs])
+
+
 def measure(cluster: Cluster, count: int) -> Figures:
     """Start the stopped cluster with `count` nodes and a fresh root, measure it, and stop it."""
     number = str(cluster.number)
@@ -105,12 +133,7 @@ def measure(cluster: Cluster, count: int) -> Figures:
         figures[f"`{command}`", "ms"] = statistics.median(times)
     if count == TURNS_AT:
         report_turns(cluster)
-    phases = time_recovery(cluster, count)
-    figures[WHOLE, "s"] = whole = sum(phases.values())
-    for phase, seconds in phases.items():
-        report(f"{count} nodes: recovery, {phase}", "s", [seconds], "all phases", [whole])
-    if len(cluster.status()) != count - 1:
-        raise SystemExit(cluster.ssi("ls"))
+    figures[WHOLE, "s"] = measure_crashes(cluster, count)
     figures["stop", "s"] = time_verb(cluster, "stop", number)
     return figures
 
@@ -122,15 +145,18 @@ def main() -> None:
     first, *others = parser.parse_args().nodes
     with running(1) as cluster:
         cluster.ssi("stop", str(cluster.number))
-        baseline = measure(cluster, first)
+        results = {first: measure(cluster, first)}
         for count in others:
             if count * BOOTED_MIB > read_available_mib():
                 say(f"{count} nodes are skipped: this host has too little memory")
                 continue
             say(f"{count} nodes")
-            for (what, unit), value in measure(cluster, count).items():
-                theirs = baseline[what, unit]
+            results[count] = measure(cluster, count)
+            for (what, unit), value in results[count].items():
+                theirs = results[first][what, unit]
                 report(f"{count} nodes: {what}", unit, [value], f"{first} nodes", [theirs])
+        if {LARGE, LARGEST} <= results.keys():
+            report_growth(results[LARGEST], results[LARGE])
 
 
 if __name__ == "__main__":
