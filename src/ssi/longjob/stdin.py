@@ -39,7 +39,7 @@ MOST_AHEAD = 256 << 20
 POLL_S = 0.2
 
 _SPLICE_F_NONBLOCK = 2
-_CONTROL_PEEK, _CONTROL_PEEK_SIZE = 0x90005350, 4096  # native/porter/controls.h
+_CONTROL_PEEK, _CONTROL_PEEK_SIZE = 0x90005350, 4096  # native/ioproxy/controls.h
 
 
 def _poll(fd: int, events: int, timeout_s: float) -> int:

@@ -87,7 +87,7 @@ def _list_c(patterns: str) -> tuple[Path, ...]:
 
 LAUNCHER = Product("usr/lib/ssi/launcher", _list_c("launcher/*"), STATIC)
 
-IO_PROXY = Product("usr/lib/ssi/porter", _list_c("porter/*"), STATIC)
+IO_PROXY = Product("usr/lib/ssi/porter", _list_c("ioproxy/*"), STATIC)
 
 OF_RAMDISK = (Product("usr/lib/ssi/notifier", _list_c("bin/notifier"), ("-Wl,-z,relro,-z,now",)),)
 """The ramdisk's programs; the root file system has copies for cluster_mkinitrd."""

@@ -82,7 +82,7 @@ class Caller(Record):
         return None if self.capabilities == usual else self.capabilities
 
     def pack(self) -> bytes:
-        """Return the caller as struct frame_caller of native/porter/frame.h."""
+        """Return the caller as struct frame_caller of native/ioproxy/frame.h."""
         groups = self.groups[:MAX_PACKED]
         ids = self.uids[1], self.gids[1], len(groups), *self.file_ids
         head = _PACKED.pack(self.pid, *ids, self.capabilities.effective)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The format of the frames between ssid and its I/O proxy. It must match native/porter/frame.h."""
+"""The format of the frames between ssid and its I/O proxy. It must match native/ioproxy/frame.h."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ssid's interface to this node's I/O proxy (native/porter/main.c).
+"""ssid's interface to this node's I/O proxy (native/ioproxy/main.c).
 
 The I/O proxy survives a restart of ssid, because its open objects must. If it is killed, ssid sends
 its routes and other state again to the next one.

@@ -30,7 +30,7 @@ from ssi.node.ioproxy.replicas import ObjectReplica, ObjectReplicas
 
 logger = logging.getLogger(__name__)
 
-_ANEW = 2  # RESTORE_ANEW of native/porter/frame.h
+_ANEW = 2  # RESTORE_ANEW of native/ioproxy/frame.h
 MAX_LISTED = 500
 """The number of objects that fit in an answer."""
 

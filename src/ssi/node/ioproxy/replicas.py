@@ -21,7 +21,7 @@ _OWNER = struct.Struct("=I")
 
 
 class ObjectReplica(Record):
-    """A replica: an object's state as its owner sent it (frame_kept in native/porter/frame.h)."""
+    """A replica: an object's state as its owner sent it (frame_kept in native/ioproxy/frame.h)."""
 
     owner: int
     """The I/O proxies' number for the owner node."""

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Names in /devfs for streams: pipes and terminals that another node passed by SCM_RIGHTS.
 
-Each stream has an unlisted name. The opener (native/porter/unixfiles.c) constructs that name, and
+Each stream has an unlisted name. The opener (native/ioproxy/unixfiles.c) constructs that name, and
 only the opener may open it. The I/O proxy of the stream's node holds the real descriptor.
 """
 

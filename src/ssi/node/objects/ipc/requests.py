@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Builds the frames for ssid's calls on System V IPC objects (native/porter/ipc.c runs them)."""
+"""Builds the frames for ssid's calls on System V IPC objects (native/ioproxy/ipc.c runs them)."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 """Creates, freezes and resumes the relays for the Unix sockets of migrated processes.
 
 When a socket's other end stays on another node, the process gets one end of a new local pair. The
-I/O proxy has the other end of that pair, and carries the bytes (native/porter/relays.c). On the
+I/O proxy has the other end of that pair, and carries the bytes (native/ioproxy/relays.c). On the
 remote node, the calls use the descriptor of the ghost process or intermediate ghost, as for any
 descriptor that did not move.
 """

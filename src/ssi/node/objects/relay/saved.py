@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The saved state of a relayed socket: its creator, its open directions, the bytes in transit.
 
-native/porter/relays.c defines the file's layout, and native/porter/messages.h the encoding of
+native/ioproxy/relays.c defines the file's layout, and native/ioproxy/messages.h the encoding of
 messages within the bytes.
 """
 

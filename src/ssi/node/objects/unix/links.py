@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Has the I/O proxy set up Unix socket connections between two nodes (native/porter/unix.c)."""
+"""Has the I/O proxy set up Unix socket connections between two nodes (native/ioproxy/unix.c)."""
 
 from __future__ import annotations
 

@@ -111,7 +111,7 @@ def test_a_packed_caller_has_limited_groups() -> None:
 
 
 def test_ioctls() -> None:
-    text = (NATIVE / "porter/controls.c").read_text()
+    text = (NATIVE / "ioproxy/controls.c").read_text()
     known = re.findall(r"\w+", "".join(re.findall(r"\{ ([A-Z][^{}]*)\}", text)))
     assert "TCGETS" in known
     assert len(set(known)) == len(known)

@@ -6,7 +6,7 @@
 #ifndef SSI_REQUESTS_H
 #define SSI_REQUESTS_H
 
-#include "porter.h"
+#include "ioproxy.h"
 
 enum { KIND_SHIFT = 56 };
 

@@ -6,7 +6,7 @@
 #ifndef SSI_LINKS_H
 #define SSI_LINKS_H
 
-#include "porter.h"
+#include "ioproxy.h"
 #include "buffer.h"
 #include "unix.h"
 

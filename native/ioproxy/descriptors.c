@@ -4,7 +4,7 @@
  *
  * The I/O proxy itself serves only pipes and sockets, without blocking. Every other object has an I/O helper.
  */
-#include "porter.h"
+#include "ioproxy.h"
 
 #include <linux/major.h>
 #include <sys/file.h>

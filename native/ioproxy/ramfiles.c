@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /* Reads and writes small files in /proc, and in RAM, where the next I/O proxy finds them if this one is killed. */
-#include "porter.h"
+#include "ioproxy.h"
 
 #include <sys/mman.h>
 

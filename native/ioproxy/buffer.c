@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
-#include "porter.h"
+#include "ioproxy.h"
 #include "buffer.h"
 
 unsigned char *reserve_space(struct buffer *buffer, size_t size)

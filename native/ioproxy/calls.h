@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Declarations for the files that serve the calls of other nodes: calls.c, workers.c and snapshots.c.
+ * Declarations for the files that serve the calls of other nodes: calls.c, workers.c and replicas.c.
  */
 #ifndef SSI_CALLS_H
 #define SSI_CALLS_H
 
-#include "porter.h"
+#include "ioproxy.h"
 
 /* -- calls.c ------------------------------------------------------------------------------------- */
 
@@ -29,7 +29,7 @@ void end_worker(struct call *call);
 void on_worker(struct call *call);
 void on_holder(void *what, short events);
 
-/* -- objects that outlive this node: snapshots.c ------------------------------------------------------- */
+/* -- objects that outlive this node: replicas.c ------------------------------------------------------- */
 
 void report_removal(const struct call *call);
 /* Recreates an object of a dead node. */

@@ -7,7 +7,7 @@
 #ifndef SSI_MESSAGES_H
 #define SSI_MESSAGES_H
 
-#include "porter.h"
+#include "ioproxy.h"
 #include "buffer.h"
 
 enum {

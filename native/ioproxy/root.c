@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /* Opens files of the root file system by their handles, and directories in the user environment's mounts. */
-#include "porter.h"
+#include "ioproxy.h"
 
 #include <sched.h>
 

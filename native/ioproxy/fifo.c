@@ -5,7 +5,7 @@
  * The I/O proxy is in the ramdisk's mount namespace, where an open gets the kernel's own pipe. It opens FIFOs by their
  * file handles.
  */
-#include "porter.h"
+#include "ioproxy.h"
 
 /* While both sides are open, open() does not block, and a new reader has seen a writer. */
 static int open_standing(int root, const struct ssi_file_handle *name, int flags)

@@ -6,7 +6,7 @@
  * node that ssid has announced, and that presents the credential which both ssids derive from the cluster's key. It
  * reopens a broken connection until ssid reports the node lost.
  */
-#include "porter.h"
+#include "ioproxy.h"
 #include "buffer.h"
 
 #include <arpa/inet.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /* Switches to the credentials of a remote caller, with which the I/O proxy performs a call. */
-#include "porter.h"
+#include "ioproxy.h"
 
 #include <grp.h>
 #include <limits.h>

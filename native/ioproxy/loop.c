@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /* The I/O proxy's event loop, and its connection to ssid. */
-#include "porter.h"
+#include "ioproxy.h"
 
 #include <sys/un.h>
 #include <time.h>

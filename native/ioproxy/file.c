@@ -5,7 +5,7 @@
  * ssid tells the I/O proxy each ghost's PID. The I/O proxy duplicates a descriptor on first use, so that calls do not
  * wake the ghost, and keeps the duplicate until ssid reports the descriptor unused.
  */
-#include "porter.h"
+#include "ioproxy.h"
 
 #include <sys/pidfd.h>
 #include <sys/stat.h>

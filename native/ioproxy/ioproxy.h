@@ -3,8 +3,8 @@
  * Declarations common to the I/O proxy's files, and the headers that nearly all need: each file includes this header
  * first. main.c describes the I/O proxy.
  */
-#ifndef SSI_PORTER_H
-#define SSI_PORTER_H
+#ifndef SSI_IOPROXY_H
+#define SSI_IOPROXY_H
 
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE
@@ -346,7 +346,7 @@ int open_name(int mount, const struct ssi_file_handle *name, int flags);
 /* In a child: opens directories of the user environment; false and errno if a directory is missing. */
 bool open_directories(const char *const *paths, int *fds, size_t count);
 
-/* -- objects that outlive their nodes: snapshots.c ----------------------------------------------------- */
+/* -- objects that outlive their nodes: replicas.c ----------------------------------------------------- */
 
 enum { MOST_KEPT = 96 * 1024 };
 

@@ -7,7 +7,7 @@
  * effective IDs are the user's. A pipe or terminal that was passed to another node by SCM_RIGHTS counts as a device
  * too, and is already open.
  */
-#include "porter.h"
+#include "ioproxy.h"
 
 #include <limits.h>
 #include <linux/openat2.h>

@@ -7,7 +7,7 @@
  * process opens which object, where the object is, and which node takes over from a lost node. The I/O proxy does the
  * rest without ssid, and survives a restart of ssid. It runs as root in the ramdisk's mount namespace.
  */
-#include "porter.h"
+#include "ioproxy.h"
 
 #include <malloc.h>
 #include <signal.h>

@@ -6,7 +6,7 @@
  * access. A worker makes the calls that block. For mq_notify(), a child of the I/O proxy receives the notification on
  * the caller's behalf.
  */
-#include "porter.h"
+#include "ioproxy.h"
 
 #include <limits.h>
 #include <mqueue.h>

@@ -5,7 +5,7 @@
  * The I/O proxy makes the system call with the caller's credentials, and a worker makes the calls that block. A process
  * that uses SEM_UNDO has an I/O helper, which owns the adjustments. The kernel applies them when the helper exits.
  */
-#include "porter.h"
+#include "ioproxy.h"
 #include "../lib/kernel.h"
 
 #include <linux/msg.h>
