@@ -41,7 +41,7 @@ bool use_capabilities(uint64_t capabilities)
 	return !set_capabilities(capabilities & own_capabilities(), own_capabilities(), 0);
 }
 
-static bool is_like_porter(const struct frame_caller *caller)
+static bool is_like_proxy(const struct frame_caller *caller)
 {
 	return !caller->uid && !caller->fsuid && !(own_capabilities() & ~caller->capabilities);
 }
@@ -58,7 +58,7 @@ bool become(const struct given *given)
 	const struct frame_caller *caller = &given->caller;
 
 	acts_for_caller = true;
-	if (is_like_porter(caller))
+	if (is_like_proxy(caller))
 		return true;
 	if (setgroups(caller->groups, given->groups) || setresgid((gid_t)-1, caller->gid, (gid_t)-1) ||
 	    setresuid((uid_t)-1, caller->uid, (uid_t)-1))
@@ -75,7 +75,7 @@ bool become(const struct given *given)
 void become_root(const struct given *given)
 {
 	acts_for_caller = false;
-	if (is_like_porter(&given->caller))
+	if (is_like_proxy(&given->caller))
 		return;
 	if (setresuid((uid_t)-1, 0, (uid_t)-1) ||
 	    (!is_ordinary_user(&given->caller) && !use_capabilities(UINT64_MAX)) ||

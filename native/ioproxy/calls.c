@@ -59,7 +59,7 @@ void report_end(enum frame_type type, const struct end *end, int fd)
 		.end = end->number,
 	};
 
-	if ((end->owner || end->told) && !is_holder)
+	if ((end->owner || end->told) && !is_helper)
 		notify_daemon_with(&head, end->more, fd);
 }
 
@@ -76,7 +76,7 @@ struct end *find_end(uint8_t kind, uint32_t owner, uint64_t number)
 {
 	struct end *end = ends;
 
-	while (end && !is_holder && (end->number != number || end->owner != owner || end->kind != kind))
+	while (end && !is_helper && (end->number != number || end->owner != owner || end->kind != kind))
 		end = end->next;
 	return end;
 }
@@ -111,11 +111,11 @@ void close_end(struct end *end)
 		if (call->state != CALL_WAITS || call->end != end)
 			continue;
 		call->end = NULL;
-		answer(call, end->holder ? -EIO : -EBADF, NULL, 0);
+		answer(call, end->helper ? -EIO : -EBADF, NULL, 0);
 	}
 	report_end(FRAME_GONE, end, -1);
-	if (end->holder)
-		(void)kill(end->holder, SIGKILL);
+	if (end->helper)
+		(void)kill(end->helper, SIGKILL);
 	end->fd = close_one(end->fd);
 	if (kinds[end->kind]->forget)
 		kinds[end->kind]->forget(end);
@@ -193,7 +193,7 @@ static void send_answer(const struct call *call, const void *data, size_t kept)
 /* A failed open leaves no state, and ssid may safely repeat its calls about ghosts. */
 bool is_remembered(const struct call *call)
 {
-	if (is_holder || is_repeatable(call->head.operation) || call->head.flags & FLAG_FORGOTTEN)
+	if (is_helper || is_repeatable(call->head.operation) || call->head.flags & FLAG_FORGOTTEN)
 		return false;
 	return call->head.operation != OPERATION_OPEN || (call->result >= 0 && !kinds[call->head.kind]->has_no_owners);
 }
@@ -292,7 +292,7 @@ static void attempt(struct call *call)
 	call->end = find_end(call->head.kind, kind->has_no_owners ? 0 : call->head.owner, call->head.end);
 	if (call->end)
 		note_used(call->end);
-	if (call->end && call->end->holder)
+	if (call->end && call->end->helper)
 		pass_on(call);
 	else if (call->end || kind->has_no_owners ||
 		 (!call->head.end && (operation == OPERATION_OPEN || kind->describe)))
@@ -333,7 +333,7 @@ static void cancel_call(struct call *call)
 {
 	/* A worker or I/O helper may have finished already: then its result is the answer. */
 	call->cancelled = true;
-	if (call->end && call->end->holder) {
+	if (call->end && call->end->helper) {
 		struct frame cancel = call->head;
 
 		cancel.type = FRAME_CANCEL;
@@ -425,12 +425,12 @@ void run_calls(void)
 void await_calls(void)
 {
 	for (struct end *end = ends; end; end = end->next)
-		if (end->holder)
-			await(end->fd, POLLIN, on_holder, end);
+		if (end->helper)
+			await(end->fd, POLLIN, on_helper, end);
 		else if (kinds[end->kind]->await)
 			kinds[end->kind]->await(end);
 	for (struct call *call = calls; call; call = call->next) {
-		const pid_t other = call->worker ? call->worker : call->end ? call->end->holder : 0;
+		const pid_t other = call->worker ? call->worker : call->end ? call->end->helper : 0;
 
 		if (call->state != CALL_WAITS)
 			continue;

@@ -27,7 +27,7 @@ void deliver_answer(struct call *call, const void *data, size_t kept);
 
 void end_worker(struct call *call);
 void on_worker(struct call *call);
-void on_holder(void *what, short events);
+void on_helper(void *what, short events);
 
 /* -- objects that outlive this node: replicas.c ------------------------------------------------------- */
 

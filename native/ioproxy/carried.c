@@ -206,7 +206,7 @@ static bool send_to_opener(const struct link *link)
 	/* The previous opener may have been killed. */
 	for (int i = 0; i < 2; i++) {
 		if (opener < 0)
-			opener_pid = begin_child(be_opener, porter_root, &opener);
+			opener_pid = begin_child(be_opener, proxy_root, &opener);
 		if (opener >= 0 && send(opener, told, frame.length, MSG_NOSIGNAL) >= 0)
 			return true;
 		end_opener();

@@ -26,7 +26,7 @@ static unsigned char room[FRAME_MOST_DATA];
 /* A ghost's terminal may itself be remote: EREMOTEIO means that the caller is in the background. */
 static int64_t failure(void)
 {
-	return is_holder && errno == EREMOTEIO ? RESULT_BACKGROUND : -errno;
+	return is_helper && errno == EREMOTEIO ? RESULT_BACKGROUND : -errno;
 }
 
 /* Whether a failed call should wait and retry. */
@@ -51,7 +51,7 @@ static ssize_t transfer(const struct call *call, int fd, void *place, size_t siz
 	const off_t offset = (off_t)(call->head.offset + (int64_t)call->written);
 	ssize_t result;
 
-	if (is_holder) {
+	if (is_helper) {
 		if (!poll_now(fd, reads ? POLLIN : POLLOUT)) {
 			errno = EAGAIN;
 			return -1;
@@ -160,7 +160,7 @@ static int peek(int fd)
 		return (int)recv(fd, room, CONTROL_PEEK_SIZE, MSG_PEEK | MSG_DONTWAIT);
 	if (S_ISREG(file.st_mode))
 		return (int)pread(fd, room, CONTROL_PEEK_SIZE, lseek(fd, 0, SEEK_CUR));
-	return is_holder ? ioctl(fd, CONTROL_PEEK, room) : peek_pipe(fd);
+	return is_helper ? ioctl(fd, CONTROL_PEEK, room) : peek_pipe(fd);
 }
 
 static void do_ioctl(struct call *call, int fd)
@@ -169,7 +169,7 @@ static void do_ioctl(struct call *call, int fd)
 	int result;
 
 	/* An I/O helper's pipe is a third node's, and gets the ioctl. */
-	if (!is_holder && (call->head.value == F_GETPIPE_SZ || call->head.value == F_SETPIPE_SZ)) {
+	if (!is_helper && (call->head.value == F_GETPIPE_SZ || call->head.value == F_SETPIPE_SZ)) {
 		answer(call, failing(fcntl(fd, (int)call->head.value, call->head.size)), NULL, 0);
 		return;
 	}
@@ -234,7 +234,7 @@ static void do_close(struct call *call, struct end *end)
 	end->fd = close_one(end->fd);
 	answer(call, 0, NULL, 0);
 	/* The I/O proxy closes the end of an I/O helper that has answered. */
-	if (!is_holder)
+	if (!is_helper)
 		close_end(end);
 }
 
@@ -247,7 +247,7 @@ void attempt_on(struct call *call, int fd)
 		do_close(call, call->end);
 		return;
 	case OPERATION_READ:
-		if (is_holder && !(call->head.flags & FLAG_NONBLOCK) && is_timed(fd))
+		if (is_helper && !(call->head.flags & FLAG_NONBLOCK) && is_timed(fd))
 			begin_worker(call, read_timed, fd);
 		else
 			attempt_read(call, fd);
@@ -296,7 +296,7 @@ struct end *adopt(struct end like)
 
 	if (never_waits(like.fd))
 		return add_end(like);
-	end = begin_holder(like);
+	end = begin_helper(like);
 	close(like.fd);
 	return end;
 }

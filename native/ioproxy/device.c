@@ -77,7 +77,7 @@ static void begin_open(struct call *call)
 	struct end like = { .kind = KIND_DEVICE, .owner = call->head.owner, .fd = -1 };
 
 	if (call->length) {
-		call->end = begin_holder(like);
+		call->end = begin_helper(like);
 		if (call->end)
 			pass_on(call);
 		else
@@ -92,7 +92,7 @@ static void begin_open(struct call *call)
 
 static void attempt(struct call *call)
 {
-	if (call->head.operation == OPERATION_OPEN && !is_holder)
+	if (call->head.operation == OPERATION_OPEN && !is_helper)
 		begin_open(call);
 	else if (call->head.operation == OPERATION_OPEN)
 		answer(call, open_device(call), NULL, 0);

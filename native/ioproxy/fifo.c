@@ -55,7 +55,7 @@ static void attempt(struct call *call)
 	if (call->length != sizeof(name) || name.words > sizeof(name.handle) / sizeof(name.handle[0]))
 		answer(call, -EINVAL, NULL, 0);
 	else
-		begin_worker(call, open_fifo, porter_root);
+		begin_worker(call, open_fifo, proxy_root);
 }
 
 const struct kind fifo_kind = { .attempt = attempt, .take = take };

@@ -90,7 +90,7 @@ static bool stops_writers(int fd)
 
 static bool is_refused(const struct call *call)
 {
-	if (!is_holder || call->head.flags & FLAG_FORCE)
+	if (!is_helper || call->head.flags & FLAG_FORCE)
 		return false;
 	if (call->head.operation == OPERATION_WRITE)
 		return stops_writers(call->end->fd) && in_background(call->end);
@@ -172,13 +172,13 @@ static bool fetch(struct call *call)
 
 static void attempt(struct call *call)
 {
-	if (call->by_daemon && !is_holder && call->head.operation == OPERATION_OPEN)
+	if (call->by_daemon && !is_helper && call->head.operation == OPERATION_OPEN)
 		set_ghost(call);
-	else if (call->by_daemon && !is_holder && call->head.operation == OPERATION_CLOSE)
+	else if (call->by_daemon && !is_helper && call->head.operation == OPERATION_CLOSE)
 		forget(call);
 	else if (!call->end && !fetch(call))
 		return;
-	else if (call->end->holder)
+	else if (call->end->helper)
 		pass_on(call);
 	else if (is_refused(call))
 		answer(call, RESULT_BACKGROUND, NULL, 0);

@@ -32,8 +32,8 @@
 
 /* -- main.c ------------------------------------------------------------------------------------ */
 
-extern int porter_root;		    /* the mount point of the root file system */
-extern const char *porter_userland; /* the file of the user environment's mount namespace */
+extern int proxy_root;		   /* the mount point of the root file system */
+extern const char *proxy_userland; /* the file of the user environment's mount namespace */
 
 /* -- the loop and ssid: loop.c ----------------------------------------------------------------- */
 
@@ -84,7 +84,7 @@ void notify_daemon(const struct frame *head, const void *data);
 void notify_daemon_with(const struct frame *head, const void *data, int fd);
 
 /* Runs the loop as an I/O helper; the I/O proxy's frames arrive on `line`. */
-_Noreturn void be_holder(int line);
+_Noreturn void be_helper(int line);
 
 /* Attaches descriptors to a message; `control` has room for them. */
 void attach_files(struct msghdr *message, struct cmsghdr *control, const void *fds, size_t number);
@@ -154,7 +154,7 @@ struct end {
 	uint32_t owner; /* 0: any node that knows the number */
 	uint64_t number;
 	int fd; /* the object, or the socket to its I/O helper */
-	pid_t holder;
+	pid_t helper;
 	bool is_used;
 	size_t carried; /* bytes */
 	pid_t ghost;	/* of a ghost's descriptor */
@@ -283,7 +283,7 @@ void close_ends(uint8_t kind, uint64_t first, uint64_t last);
 
 /* -- children that block in the I/O proxy's place: workers.c ----------------------------------- */
 
-extern bool is_holder;
+extern bool is_helper;
 
 /* Performs a call immediately, or in a worker if the call would block. */
 void do_or_wait(struct call *call, worker_act *act, int fd);
@@ -291,16 +291,16 @@ void do_or_wait(struct call *call, worker_act *act, int fd);
 void begin_worker(struct call *call, worker_act *act, int fd);
 /* Kills a kind's workers: for one end, or (0) for all ends. */
 void end_workers(uint8_t kind, uint64_t end);
-enum { TO_PORTER = 0 }; /* a descriptor of a child */
+enum { TO_PROXY = 0 }; /* a descriptor of a child */
 /*
  * Starts a child that runs `work` with a duplicate of `fd`; returns -1 on failure. `line` connects to the child, or is
  * -1.
  */
 pid_t begin_child(void (*work)(int fd), int fd, int *line);
 /* Adds an end with a new I/O helper, which gets a duplicate of `like.fd`; NULL on failure. */
-struct end *begin_holder(struct end like);
+struct end *begin_helper(struct end like);
 /* Returns the ghost whose descriptor an I/O helper has; 0 for any other process. */
-pid_t find_ghost(pid_t holder);
+pid_t find_ghost(pid_t helper);
 /* Forwards a call to the I/O helper of its end. */
 void pass_on(struct call *call);
 

@@ -260,7 +260,7 @@ static void do_with_undo(struct call *call)
 
 	call->end = find_end(KIND_IPC, call->head.owner, pid);
 	if (!call->end)
-		call->end = begin_holder((struct end){
+		call->end = begin_helper((struct end){
 			.kind = KIND_IPC,
 			.owner = call->head.owner,
 			.number = pid,
@@ -354,7 +354,7 @@ static bool save_undo(int id, struct about *about, struct value *values)
 		const struct undo undo = { .owner = end->owner, .pid = (uint32_t)end->number };
 		bool has_some = false;
 
-		if (syscall(SYS_semctl, id, end->holder, kernel_number(SSI_GETUNDO), known))
+		if (syscall(SYS_semctl, id, end->helper, kernel_number(SSI_GETUNDO), known))
 			return false;
 		for (uint32_t i = 0; i < about->count; i++) {
 			values[i].undo -= its[i];
@@ -589,7 +589,7 @@ static void attempt(struct call *call)
 {
 	const uint8_t operation = call->head.operation;
 
-	if (is_holder) {
+	if (is_helper) {
 		do_or_wait(call, perform, -1);
 		return;
 	}

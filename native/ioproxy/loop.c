@@ -118,7 +118,7 @@ static void drop_packet(void)
 
 static void lose_daemon(void)
 {
-	if (is_holder)
+	if (is_helper)
 		_exit(0);
 	close(node_daemon);
 	node_daemon = -1;
@@ -265,13 +265,13 @@ static void on_daemon(void *what, short events)
 		drop_packet();
 	for (int i = 0; i < MOST_RECEIVED && node_daemon >= 0 && receive_one(); i++)
 		;
-	if (!is_holder)
+	if (!is_helper)
 		attempt_all(KIND_FILE, 0, UINT64_MAX); /* the calls that wait for news of a ghost */
 }
 
 bool daemon_has_more(void)
 {
-	return !is_holder && node_daemon >= 0 && poll_now(node_daemon, POLLIN) & POLLIN;
+	return !is_helper && node_daemon >= 0 && poll_now(node_daemon, POLLIN) & POLLIN;
 }
 
 /* A new ssid replaces the previous ssid, and receives the I/O proxy's state. */
@@ -321,13 +321,13 @@ static void turn(void)
 	timeout_ms = -1;
 	if (listener >= 0)
 		await(listener, POLLIN, take_daemon, NULL);
-	if (!is_holder)
+	if (!is_helper)
 		check_links();
 	/* Runs first: run_calls() may queue output for which poll() has to wait. */
 	run_calls();
 	if (node_daemon >= 0)
 		await(node_daemon, packets ? POLLIN | POLLOUT : POLLIN, on_daemon, NULL);
-	if (!is_holder) {
+	if (!is_helper) {
 		await_channel();
 		await_syscalls();
 		await_opener();
@@ -335,7 +335,7 @@ static void turn(void)
 	}
 	await_calls();
 	happened = poll(pollers, count, timeout_ms);
-	if (!happened && !is_holder)
+	if (!happened && !is_helper)
 		send_late();
 	for (size_t i = 0; happened > 0 && i < count; i++)
 		if (pollers[i].revents)
@@ -350,7 +350,7 @@ _Noreturn void run_loop(void)
 		turn();
 }
 
-_Noreturn void be_holder(int line)
+_Noreturn void be_helper(int line)
 {
 	node_daemon = line;
 	listener = -1;

@@ -19,8 +19,8 @@ enum {
 	KEPT_MEMORY = 32 * 1024 * 1024, /* the most that malloc() takes for a limit */
 };
 
-int porter_root = -1;
-const char *porter_userland;
+int proxy_root = -1;
+const char *proxy_userland;
 
 static void wake(int number)
 {
@@ -38,7 +38,7 @@ int main(int argc, char **argv)
 		(void)fprintf(stderr, "usage: porter SOCKET ROOT USERLAND\n");
 		return 2;
 	}
-	porter_userland = argv[3];
+	proxy_userland = argv[3];
 	(void)signal(SIGPIPE, SIG_IGN);
 	(void)signal(SIGCHLD, SIG_IGN);
 	(void)sigaction(SIGUSR1, &waking, NULL);
@@ -48,9 +48,9 @@ int main(int argc, char **argv)
 	/* malloc() keeps freed memory, which the I/O proxy needs again a moment later. */
 	(void)mallopt(M_MMAP_THRESHOLD, KEPT_MEMORY);
 	(void)mallopt(M_TRIM_THRESHOLD, KEPT_MEMORY);
-	porter_root = open(argv[2], O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-	if (porter_root < 0 || !listen_for_daemon(argv[1])) {
-		(void)fprintf(stderr, "porter: %s: %s\n", porter_root < 0 ? argv[2] : argv[1], strerror(errno));
+	proxy_root = open(argv[2], O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	if (proxy_root < 0 || !listen_for_daemon(argv[1])) {
+		(void)fprintf(stderr, "porter: %s: %s\n", proxy_root < 0 ? argv[2] : argv[1], strerror(errno));
 		return 1;
 	}
 	begin_calls();

@@ -276,13 +276,13 @@ static void be_notified(int fd)
 	sigaddset(&waited, SIGUSR2);
 	(void)sigprocmask(SIG_BLOCK, &waited, NULL);
 	said.result = failing(syscall(SYS_mq_notify, fd, &event));
-	(void)send_packet(TO_PORTER, &said, NULL, 0, -1);
+	(void)send_packet(TO_PROXY, &said, NULL, 0, -1);
 	if (said.result < 0)
 		_exit(0);
 	while (sigwaitinfo(&waited, &about) != SIGUSR2 || about.si_code != SI_MESGQ)
 		;
 	said.result = 1;
-	(void)send_packet(TO_PORTER, &said, NULL, 0, -1);
+	(void)send_packet(TO_PROXY, &said, NULL, 0, -1);
 }
 
 /* Returns whether the notification has arrived; -EAGAIN: still pending. */

@@ -29,14 +29,14 @@ enum {
 enum relay_state { RESTS = 1, RUNS = 2, FREEZES = 3, FROZEN = 4 };
 
 enum relay_flags {
-	FAR_ENDED = 1,	/* nothing more comes from the remote end */
-	NEAR_ENDED = 2, /* nothing more is written to the socket */
-	IN_BROKEN = 4,	/* the process no longer reads from the socket */
-	OUT_BROKEN = 8, /* the remote end accepts nothing more */
-	OUT_SHUT = 16,	/* the remote end knows that nothing more comes */
+	REMOTE_ENDED = 1, /* nothing more comes from the remote end */
+	NEAR_ENDED = 2,	  /* nothing more is written to the socket */
+	IN_BROKEN = 4,	  /* the process no longer reads from the socket */
+	OUT_BROKEN = 8,	  /* the remote end accepts nothing more */
+	OUT_SHUT = 16,	  /* the remote end knows that nothing more comes */
 	/* Of datagrams. There NEAR_ENDED is that the socket has been closed. */
-	FAR_GONE = 32,	 /* the other end of the remote end has been closed */
-	SHUT_READS = 64, /* halves that the process has shut, which the other end does not hear */
+	REMOTE_GONE = 32, /* the other end of the remote end has been closed */
+	SHUT_READS = 64,  /* halves that the process has shut, which the other end does not hear */
 	SHUT_WRITES = 128,
 };
 
@@ -236,7 +236,7 @@ static void break_out(struct relay *relay)
 
 static void lose_far(struct relay *relay)
 {
-	relay->saved.flags |= FAR_ENDED | (is_datagram(relay) ? FAR_GONE : 0);
+	relay->saved.flags |= REMOTE_ENDED | (is_datagram(relay) ? REMOTE_GONE : 0);
 	break_out(relay);
 }
 
@@ -247,12 +247,12 @@ static void fail_out(struct relay *relay, int error)
 	const bool is_closed = error == ECONNREFUSED || error == ENOTCONN;
 
 	if (is_datagram(relay) && error != EPIPE)
-		relay->saved.flags |= is_closed ? FAR_GONE : FAR_GONE | FAR_ENDED;
+		relay->saved.flags |= is_closed ? REMOTE_GONE : REMOTE_GONE | REMOTE_ENDED;
 	break_out(relay);
 }
 
 /* Returns the poll() events that show when the remote end accepts no more data. */
-static short far_events(const struct relay *relay)
+static short remote_events(const struct relay *relay)
 {
 	if (is_stream(relay))
 		return 0;
@@ -262,15 +262,15 @@ static short far_events(const struct relay *relay)
 static bool watches_far(const struct relay *relay)
 {
 	if (is_datagram(relay))
-		return !has(relay, FAR_GONE) && !is_mute(relay);
-	return !has(relay, OUT_SHUT | OUT_BROKEN) && (!is_stream(relay) || has(relay, FAR_ENDED));
+		return !has(relay, REMOTE_GONE) && !is_mute(relay);
+	return !has(relay, OUT_SHUT | OUT_BROKEN) && (!is_stream(relay) || has(relay, REMOTE_ENDED));
 }
 
 /* Handles the remote end's poll() events. */
 static void see_far(struct relay *relay, short seen)
 {
 	if (is_datagram(relay) && !(seen & MESSAGES_REFUSED))
-		relay->saved.flags |= FAR_GONE;
+		relay->saved.flags |= REMOTE_GONE;
 	break_out(relay);
 }
 
@@ -282,7 +282,7 @@ static bool is_gone(const struct relay *relay)
 
 static void fill_in(struct relay *relay)
 {
-	if (!relay->reading && !has_some(relay, &relay->in) && !has(relay, FAR_ENDED) &&
+	if (!relay->reading && !has_some(relay, &relay->in) && !has(relay, REMOTE_ENDED) &&
 	    (!has(relay, IN_BROKEN) || is_gone(relay)))
 		want(relay, &relay->reading, OPERATION_READ, PIECE, 0);
 }
@@ -304,7 +304,7 @@ static bool is_deaf(const struct relay *relay)
  */
 static bool is_at_end(const struct relay *relay)
 {
-	return has(relay, FAR_ENDED) && !length_of(&relay->in) &&
+	return has(relay, REMOTE_ENDED) && !length_of(&relay->in) &&
 	       (relay->saved.type != SOCK_SEQPACKET || poll_messages(relay->near) & MESSAGES_TAKEN);
 }
 
@@ -381,7 +381,7 @@ static bool is_over(const struct relay *relay)
 	/* A datagram peer learns of the close when the relay closes. */
 	if (is_datagram(relay))
 		return (has(relay, NEAR_ENDED) && !length_of(&relay->out)) ||
-		       (has(relay, FAR_GONE) && !length_of(&relay->in) && has(relay, FAR_ENDED | IN_BROKEN));
+		       (has(relay, REMOTE_GONE) && !length_of(&relay->in) && has(relay, REMOTE_ENDED | IN_BROKEN));
 	return (relay->in_shut || has(relay, IN_BROKEN)) && has(relay, OUT_SHUT | OUT_BROKEN);
 }
 
@@ -397,17 +397,17 @@ static bool notify_far(struct relay *relay, int half)
 static void pass_on_ends(struct relay *relay)
 {
 	if (watches_far(relay) && !relay->watching)
-		want(relay, &relay->watching, OPERATION_WATCH, far_events(relay), 0);
-	if (has(relay, OUT_BROKEN) && !relay->out_told && !has(relay, FAR_GONE)) {
+		want(relay, &relay->watching, OPERATION_WATCH, remote_events(relay), 0);
+	if (has(relay, OUT_BROKEN) && !relay->out_told && !has(relay, REMOTE_GONE)) {
 		(void)shutdown(relay->near, SHUT_RD);
 		relay->out_told = true;
 	}
 	if (is_over(relay))
 		return;
 	/* The relay stays open for the last datagrams of a closed socket. */
-	if (has(relay, FAR_GONE))
+	if (has(relay, REMOTE_GONE))
 		(void)shutdown(relay->near, SSI_SHUT_AS_CLOSED);
-	if (has(relay, IN_BROKEN) && !has(relay, FAR_ENDED) && !relay->read_shut)
+	if (has(relay, IN_BROKEN) && !has(relay, REMOTE_ENDED) && !relay->read_shut)
 		relay->read_shut = notify_far(relay, is_gone(relay) ? SSI_SHUT_AS_CLOSED : SHUT_RD);
 	if (has(relay, NEAR_ENDED) && !is_datagram(relay) && !has(relay, OUT_SHUT | OUT_BROKEN) &&
 	    !length_of(&relay->out) && notify_far(relay, SHUT_WR))
@@ -434,7 +434,7 @@ static void try_freeze(struct relay *relay)
 	if (relay->reading || relay->writing || relay->telling || relay->watching)
 		return;
 	/* The ghost has the rest of the message. */
-	if (is_cut(relay, &relay->in) && !has(relay, FAR_ENDED)) {
+	if (is_cut(relay, &relay->in) && !has(relay, REMOTE_ENDED)) {
 		want(relay, &relay->reading, OPERATION_READ, PIECE, 0);
 		return;
 	}
@@ -534,7 +534,7 @@ static int make_pair(const struct saved_relay *head, int pair[2])
 static void take_flags(struct relay *relay, uint32_t flags)
 {
 	relay->saved.flags |= flags;
-	if (has(relay, NEAR_ENDED) || (has(relay, OUT_BROKEN) && !has(relay, FAR_GONE))) {
+	if (has(relay, NEAR_ENDED) || (has(relay, OUT_BROKEN) && !has(relay, REMOTE_GONE))) {
 		(void)shutdown(relay->near, SHUT_RD);
 		relay->out_told = true;
 	}
@@ -710,7 +710,7 @@ static void on_written(struct relay *relay, int64_t result, size_t asked)
 static void on_read(struct relay *relay, int64_t result, const void *data, size_t length)
 {
 	if (result == 0)
-		relay->saved.flags |= FAR_ENDED;
+		relay->saved.flags |= REMOTE_ENDED;
 	else if (result > 0 ? !append(&relay->in, data, length) : !is_interrupted(result))
 		lose_far(relay);
 	if (has(relay, IN_BROKEN))
@@ -758,7 +758,8 @@ static void await_relay(struct end *end)
 		events |= POLLMSG;
 	if (!is_stream(relay) && !has(relay, IN_BROKEN) && !relay->in_shut)
 		events |= POLLMSG | MESSAGES_REFUSED;
-	if (relay->saved.type == SOCK_SEQPACKET && has(relay, FAR_ENDED) && !length_of(&relay->in) && !relay->in_shut)
+	if (relay->saved.type == SOCK_SEQPACKET && has(relay, REMOTE_ENDED) && !length_of(&relay->in) &&
+	    !relay->in_shut)
 		events |= POLLMSG | MESSAGES_TAKEN;
 	/* Without events poll() still reports a close, unless the socket already looks closed. */
 	if (events || (!relay->in_shut && !has(relay, IN_BROKEN)))

@@ -240,7 +240,7 @@ static bool settle(uint8_t kind, uint64_t object)
 
 	for (struct call *call = calls; call; call = call->next)
 		for (int waited = 0; waited < SETTLE_MS && is_about(call, kind, object) && call->state == CALL_WAITS &&
-				     (call->worker || (call->end && call->end->holder)) && !is_asleep(call);
+				     (call->worker || (call->end && call->end->helper)) && !is_asleep(call);
 		     waited += HEAR_MS) {
 			struct pollfd poller = { .fd = call->worker ? call->fd : call->end->fd, .events = POLLIN };
 
@@ -249,7 +249,7 @@ static bool settle(uint8_t kind, uint64_t object)
 			if (call->worker)
 				on_worker(call);
 			else
-				on_holder(call->end, POLLIN);
+				on_helper(call->end, POLLIN);
 			has_news = true;
 		}
 	return has_news;

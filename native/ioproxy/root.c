@@ -20,7 +20,7 @@ int open_name(int mount, const struct ssi_file_handle *name, int flags)
 bool open_directories(const char *const *paths, int *fds, size_t count)
 {
 	const int own = open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
-	const int space = open(porter_userland, O_RDONLY | O_CLOEXEC);
+	const int space = open(proxy_userland, O_RDONLY | O_CLOEXEC);
 	bool all = own >= 0 && space >= 0 && !setns(space, CLONE_NEWNS);
 
 	for (size_t i = 0; i < count && all; i++) {

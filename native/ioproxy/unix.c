@@ -142,7 +142,7 @@ static int make_socket(const struct unix_connect *options)
 	if (fd < 0)
 		return -1;
 	(void)setsockopt(fd, SOL_SOCKET, SO_PASSRIGHTS, &none, sizeof(none));
-	(void)ioctl(fd, kernel_number(SSI_UNIX_FILES), (long)porter_root);
+	(void)ioctl(fd, kernel_number(SSI_UNIX_FILES), (long)proxy_root);
 	set_pid(fd, options->pid);
 	return fd;
 }
@@ -162,7 +162,7 @@ static int connect_as(const struct unix_connect *options, const unsigned char *d
 	memcpy(&bound, data + sizeof(file), sizeof(bound));
 	if (fd < 0 || (bound.file && ioctl(fd, kernel_number(SSI_UNIX_NAME), &bound)))
 		return -1;
-	found = open_name(porter_root, &file, O_PATH | O_CLOEXEC);
+	found = open_name(proxy_root, &file, O_PATH | O_CLOEXEC);
 	if (found < 0) {
 		errno = errno == ESTALE ? ECONNREFUSED : errno;
 		return -1;
@@ -185,7 +185,7 @@ static struct outcome connect_there(const struct call *call, int root, bool wait
 	int fd;
 
 	(void)waits;
-	porter_root = root;
+	proxy_root = root;
 	memcpy(&options, call->data, sizeof(options));
 	fd = connect_as(&options, call->data + sizeof(options));
 	return (struct outcome){ .result = fd < 0 ? -errno : 0, .fd = fd };
@@ -369,7 +369,7 @@ static void begin_link(struct call *call)
 	    file.words > sizeof(file.handle) / sizeof(file.handle[0]) || (!connects && given_fd < 0))
 		answer(call, -EINVAL, NULL, 0);
 	else if (connects)
-		begin_worker(call, connect_there, porter_root);
+		begin_worker(call, connect_there, proxy_root);
 	else
 		begin_listen(call, &options, call->data + sizeof(options));
 }

@@ -42,8 +42,8 @@ static size_t read_link(int fd, char *room, size_t size)
 static size_t find_path(const struct ssi_file_handle *file, char *path)
 {
 	char top[MOST_PATH], found[MOST_PATH];
-	const int fd = open_name(porter_root, file, O_PATH);
-	const size_t before = read_link(porter_root, top, sizeof(top));
+	const int fd = open_name(proxy_root, file, O_PATH);
+	const size_t before = read_link(proxy_root, top, sizeof(top));
 	const size_t length = fd < 0 ? 0 : read_link(fd, found, sizeof(found));
 
 	close_one(fd);
@@ -174,7 +174,7 @@ static int open_file(const struct unix_passed *head, const char *path)
 	 * The path through the ramdisk's mount of the root file system, which has no submounts; without the first
 	 * slash.
 	 */
-	const int known = *path ? (int)syscall(__NR_openat2, porter_root, path + 1, &how, sizeof(how)) : -1;
+	const int known = *path ? (int)syscall(__NR_openat2, proxy_root, path + 1, &how, sizeof(how)) : -1;
 	struct ssi_file_handle file = head->file;
 	int fd = open_name(mount, &file, (int)head->flags);
 
@@ -207,17 +207,17 @@ void be_opener(int root)
 	ssize_t size;
 
 	(void)prctl(PR_SET_NAME, "unixopener");
-	porter_root = root;
+	proxy_root = root;
 	if (!open_directories(paths, directories, DIRECTORIES))
 		return;
-	while ((size = recv(TO_PORTER, &told, sizeof(told) - 1, 0)) >= (ssize_t)sizeof(told.head)) {
+	while ((size = recv(TO_PROXY, &told, sizeof(told) - 1, 0)) >= (ssize_t)sizeof(told.head)) {
 		struct frame head = { .type = FRAME_ANSWER };
 		int fd;
 
 		told.path[(size_t)size - sizeof(told.head)] = 0;
 		fd = open_told(&told);
 		head.result = fd < 0 ? -errno : 0;
-		if (!send_packet(TO_PORTER, &head, NULL, 0, fd))
+		if (!send_packet(TO_PROXY, &head, NULL, 0, fd))
 			return;
 		close_one(fd);
 	}

@@ -17,7 +17,7 @@ enum {
 	GIVEN = 1,		       /* a descriptor of a child */
 };
 
-bool is_holder;
+bool is_helper;
 
 static struct {
 	struct frame head;
@@ -30,7 +30,7 @@ static struct {
 static void keep_only(int line, int given)
 {
 	(void)prctl(PR_SET_PDEATHSIG, SIGKILL);
-	if (dup2(line, TO_PORTER) < 0 || (given >= 0 && dup2(given, GIVEN) < 0))
+	if (dup2(line, TO_PROXY) < 0 || (given >= 0 && dup2(given, GIVEN) < 0))
 		_exit(1);
 	(void)close_range(given < 0 ? GIVEN : GIVEN + 1, UINT_MAX, 0);
 }
@@ -45,7 +45,7 @@ static pid_t fork_keeping(int line, int given)
 	if (pipe2(copied, O_CLOEXEC))
 		return -1;
 	/* An I/O helper's workers share the I/O helper's SEM_UNDO adjustments. */
-	child = is_holder ? (pid_t)syscall(SYS_clone, CLONE_SYSVSEM | SIGCHLD, 0, 0, 0, 0) : fork();
+	child = is_helper ? (pid_t)syscall(SYS_clone, CLONE_SYSVSEM | SIGCHLD, 0, 0, 0, 0) : fork();
 	if (!child) {
 		keep_only(line, given);
 		return 0;
@@ -107,13 +107,13 @@ void begin_worker(struct call *call, worker_act *act, int fd)
 			.result = done.result,
 		};
 
-		(void)send_packet(TO_PORTER, &head, done.data, done.length, done.fd > 0 ? done.fd : -1);
+		(void)send_packet(TO_PROXY, &head, done.data, done.length, done.fd > 0 ? done.fd : -1);
 		/*
 		 * The socket to the I/O proxy closes last. A worker may be slow to exit, and must keep no file open
 		 * meanwhile.
 		 */
 		(void)close_range(GIVEN, UINT_MAX, 0);
-		close(TO_PORTER);
+		close(TO_PROXY);
 		_exit(0);
 	}
 	if (child < 0) {
@@ -122,7 +122,7 @@ void begin_worker(struct call *call, worker_act *act, int fd)
 	}
 	call->worker = child;
 	wait_for(call, line, POLLHUP);
-	if (is_holder) {
+	if (is_helper) {
 		const struct frame head = {
 			.type = FRAME_PART,
 			.kind = call->head.kind,
@@ -184,7 +184,7 @@ void on_worker(struct call *call)
 
 /* -- I/O helpers -------------------------------------------------------------------------------- */
 
-struct end *begin_holder(struct end like)
+struct end *begin_helper(struct end like)
 {
 	int line;
 	const pid_t child = fork_with(like.fd, &line);
@@ -193,15 +193,15 @@ struct end *begin_holder(struct end like)
 		return NULL;
 	if (!child) {
 		(void)prctl(PR_SET_NAME, "ssi-holder");
-		is_holder = true;
+		is_helper = true;
 		calls = NULL;
 		ends = NULL;
 		like.fd = like.fd < 0 ? -1 : prepare_held(GIVEN);
 		(void)add_end(like);
-		be_holder(TO_PORTER);
+		be_helper(TO_PROXY);
 	}
 	like.fd = line;
-	like.holder = child;
+	like.helper = child;
 	return add_end(like);
 }
 
@@ -224,7 +224,7 @@ static void take_held(struct end *end, struct call *call)
 		close_end(end);
 }
 
-void on_holder(void *what, short events)
+void on_helper(void *what, short events)
 {
 	struct end *end = what;
 	struct call *call;
@@ -244,11 +244,11 @@ void on_holder(void *what, short events)
 		take_held(end, call);
 }
 
-pid_t find_ghost(pid_t holder)
+pid_t find_ghost(pid_t helper)
 {
 	const struct end *end = ends;
 
-	while (end && (end->holder != holder || end->kind != KIND_FILE))
+	while (end && (end->helper != helper || end->kind != KIND_FILE))
 		end = end->next;
 	return end ? end->ghost : 0;
 }

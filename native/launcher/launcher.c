@@ -341,7 +341,7 @@ static int become(const struct spec *spec)
 }
 
 /* In the child: becomes a new launcher, without the parent's kept descriptors and jobs. */
-static void __attribute__((noreturn)) stand_in(const struct request *request, int failures)
+static void __attribute__((noreturn)) be_parent_proxy(const struct request *request, int failures)
 {
 	mark_as_ghost();
 	close(server);
@@ -371,7 +371,7 @@ static void run(const struct request *request, const struct spec *spec, int *fai
 	if (take_place(start) || (start->flags & LAUNCHER_VISITORS && make_visitors_space(spec->directory[0])))
 		return;
 	if (!start->argc)
-		stand_in(request, *failures);
+		be_parent_proxy(request, *failures);
 	show_origin(start);
 	if (move_fds(request, spec, failures) || become(spec))
 		return;

@@ -268,7 +268,7 @@ class Launcher:
         self._failed: dict[str, tuple[int, bool]] = {}
         self._unanswered: set[str] = set()
         self._listed = False
-        self._is_stand_in = False
+        self._is_parent_proxy = False
         self._changes = Changes()
         self.kept: dict[str, int] = {}
         """The descriptors that the launcher keeps for this or an earlier ssid; complete once
@@ -308,7 +308,7 @@ class Launcher:
         """Connect to a parent proxy; raises OSError if it does not exist."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_CLOEXEC)
         connection.connect(os.fspath(self._path))
-        self._is_stand_in = True
+        self._is_parent_proxy = True
         await self._take(connection)
 
     async def _take(self, connection: socket.socket) -> None:
@@ -372,7 +372,7 @@ class Launcher:
         self, key: str, program: Program, fds: Sequence[int], numbers: Sequence[int] | None
     ) -> int:
         assert len(key) <= MAX_KEY
-        if not self._is_stand_in:  # a parent proxy is never restarted
+        if not self._is_parent_proxy:  # a parent proxy is never restarted
             await self.wait_connected()
         if key not in self._jobs:
             self._failed.pop(key, None)

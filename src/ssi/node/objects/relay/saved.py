@@ -33,12 +33,12 @@ _PIECE = 1 << 22
 class RelayFlag(enum.IntFlag):
     """The state of a socket's two directions."""
 
-    FAR_ENDED = 1
+    REMOTE_ENDED = 1
     NEAR_ENDED = 2
     IN_BROKEN = 4
     OUT_BROKEN = 8
     OUT_SHUT = 16
-    FAR_GONE = 32
+    REMOTE_GONE = 32
     SHUT_READS = 64
     SHUT_WRITES = 128
 
@@ -105,7 +105,7 @@ class SavedSocket:
 
         The I/O proxy has already taken messages back, because a peek would show only the first.
         """
-        if halves & RCV_SHUTDOWN and not self.flags & RelayFlag.FAR_ENDED:
+        if halves & RCV_SHUTDOWN and not self.flags & RelayFlag.REMOTE_ENDED:
             self.flags |= RelayFlag.IN_BROKEN
         self.take_settings(near, halves)
         if self.type == socket.SOCK_STREAM:

@@ -34,7 +34,7 @@ def test_unread_bytes_come_first(tmp_path: Path) -> None:
     ("flags", "halves", "then"),
     [
         (0, RCV_SHUTDOWN, RelayFlag.IN_BROKEN),
-        (RelayFlag.FAR_ENDED, RCV_SHUTDOWN, RelayFlag.FAR_ENDED),
+        (RelayFlag.REMOTE_ENDED, RCV_SHUTDOWN, RelayFlag.REMOTE_ENDED),
         (0, SEND_SHUTDOWN, 0),
     ],
 )
