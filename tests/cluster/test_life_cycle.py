@@ -10,7 +10,7 @@ import pytest
 
 from ssi.testing import wait_until
 from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk
-from support.families import Parent, move
+from support.relatives import Parent, move
 
 STOPPED, CONTINUED = signal.SIGSTOP << 8 | 0x7F, 0xFFFF
 TIMEOUT_S = 60

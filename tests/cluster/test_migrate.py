@@ -15,9 +15,9 @@ from ssi.host.paths import TOP
 from ssi.node.migration.criu import criu
 from ssi.testing import wait_until
 from support.clusters import Cluster, run_in_ramdisk, set_fault
-from support.families import check_stays
 from support.marks import slowly
 from support.programs import install, render_sleep
+from support.relatives import check_stays
 from support.terminal import PASSWORD, Terminal, attached
 from support.worker import working
 
@@ -99,7 +99,7 @@ def test_on_and_home(trio: Cluster, shell: Terminal) -> None:
 
 @pytest.mark.parametrize("ways", [(2,), (2, 3), (2, 1), (2, 3, 1, 2)])
 def test_what_comes_along(trio: Cluster, ways: tuple[int, ...]) -> None:
-    program = (TOP / "tests/programs/belongings.py").read_text()
+    program = (TOP / "tests/programs/resources.py").read_text()
     with trio.start_python(1, program) as process:
         assert process.stdout
         pid, ready = process.stdout.readline().decode().split()

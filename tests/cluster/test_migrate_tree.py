@@ -9,8 +9,8 @@ import pytest
 
 from ssi.testing import wait_until
 from support.clusters import answers, run_in_ramdisk, set_fault
-from support.families import spoil
 from support.jobs import AWAIT, JOBS, Desk, Job, Tmux
+from support.relatives import spoil
 
 
 def start(cluster, node, kind):

@@ -8,8 +8,8 @@ import shlex
 import pytest
 
 from ssi.testing import wait_until
-from support.families import spoil
 from support.jobs import AWAIT, Job
+from support.relatives import spoil
 
 FIFO = f"mkfifo fifo; cat fifo & (echo before; {AWAIT}; echo after) >fifo; wait"
 # The child shares a pipe, a socket pair and a file position with an orphan that stays.

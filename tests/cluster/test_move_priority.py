@@ -8,7 +8,7 @@ import pytest
 from ssi.node.base.processes import URGENT
 from ssi.testing import wait_until
 from support.clusters import FIND_DAEMON, run_in_ramdisk, set_fault
-from support.families import PROGRAM, Parent, check_empty, check_stays, move
+from support.relatives import PROGRAM, Parent, check_empty, check_stays, move
 
 NICE = """\
 import os, threading

@@ -13,9 +13,9 @@ from support.jobs import Desk
 from support.marks import slowly
 from support.programs import render_sleep
 
-PROGRAM = shlex.quote((TOP / "tests/programs/snapshots.py").read_text())
+PROGRAM = shlex.quote((TOP / "tests/programs/introspect.py").read_text())
 
-# Each pattern matches whole keys of snapshots.py. docs/reference/limits/migration.md has the list.
+# Each pattern matches whole keys of introspect.py. docs/reference/limits/migration.md has the list.
 MAY_DIFFER = {
     "counters and memory change on one Linux too": r"""
         /stat\ (10|11|12|13|14|15|16|17|23|24|35|39) | /(statm|sched|smaps_rollup|oom_score)

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from support.clusters import FIND_DAEMON, run_in_ramdisk
-from support.families import move
+from support.relatives import move
 
 # The lease holds up the script's execution until the standard input ends.
 LEASES = """

@@ -13,8 +13,8 @@ import pytest
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon, set_fault
-from support.families import PROGRAM, Parent, check_empty, check_stays, move
 from support.pairs import HEAD, Pair
+from support.relatives import PROGRAM, Parent, check_empty, check_stays, move
 
 PAIRS = TOP / "tests/programs/pairs.py"
 

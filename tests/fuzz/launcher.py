@@ -10,7 +10,7 @@ import struct
 
 from fuzz.mutation import Dice
 from support import sandbox
-from support.porters import connect_soon
+from support.ioproxies import connect_soon
 
 CONNECTIONS = 100
 START, FORGET, KEEP, END, ADOPT = range(1, 6)

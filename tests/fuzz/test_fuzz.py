@@ -16,11 +16,11 @@ from pathlib import Path
 
 import pytest
 
-from fuzz import launcher, porter, switch
+from fuzz import ioproxy, launcher, switch
 from fuzz.mutation import Dice
 from ssi.host.build.compiled import LAUNCHER
 from ssi.host.paths import NATIVE
-from support.porters import compile_porter
+from support.ioproxies import compile_porter
 from support.sandbox import compile_sanitized, run_confined
 
 SEED = int(os.environ.get("FUZZ_SEED", "1"))
@@ -41,7 +41,7 @@ def run_rounds(program: Path, fuzz: Callable[[Dice], None], share: float) -> Non
 
 
 def test_porter(tmp_path: Path) -> None:
-    run_rounds(compile_porter(tmp_path), porter.fuzz, 0.7)
+    run_rounds(compile_porter(tmp_path), ioproxy.fuzz, 0.7)
 
 
 def test_switch(tmp_path: Path) -> None:

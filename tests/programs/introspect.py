@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""snapshots.py [savable]: records what a process sees of itself, at first and at each SIGUSR1.
+"""introspect.py [savable]: records what a process sees of itself, at first and at each SIGUSR1.
 
 The files 0, 1, ... each get a JSON object with all that /proc/self has, the status of each
 descriptor, and the answers about two uncollected children. With an argument, the process has only

@@ -28,8 +28,8 @@ from ssi.node.ioproxy.frames import (
     ObjectOperation,
     Type,
 )
-from support import porters, sandbox
-from support.porters import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
+from support import ioproxies, sandbox
+from support.ioproxies import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
 
 Call = tuple[ObjectKind, int, dict[str, Any], tuple[int, ...]]
 """The kind, the operation, further fields of the frame, and descriptors."""
@@ -79,8 +79,8 @@ class Fuzzer:
         self.sockets: list[socket.socket] = []
         self.links: list[socket.socket] = []
         self.outgoing: socket.socket | None = None
-        self.listener = socket.create_server(("127.0.0.2", porters.PORT))
-        self.line = porters.connect_as_peer(2, 1)
+        self.listener = socket.create_server(("127.0.0.2", ioproxies.PORT))
+        self.line = ioproxies.connect_as_peer(2, 1)
         self.kernel = self.porter.open_channel()
         self.kernel.setblocking(False)
         self.server = socket.create_server("/root/6", family=socket.AF_UNIX)
@@ -88,7 +88,7 @@ class Fuzzer:
         os.close(sandbox.call_libc("mq_open", b"/q", os.O_RDWR | os.O_CREAT, 0o666, None))
         fds = [*os.pipe(), os.open("/file", os.O_RDWR | os.O_CREAT), os.open("/dev/pts/ptmx", 2)]
         fds += [self.make_pair(kind, self.sockets) for kind in SOCKETS]
-        self.ghost = porters.start_ghost(*fds)
+        self.ghost = ioproxies.start_ghost(*fds)
         self.descriptors = [GHOST | fd for fd in fds]
         self.porter.call(
             ObjectKind.FILE, ObjectOperation.OPEN, end=GHOST | FRAME_GHOST, value=self.ghost
@@ -178,9 +178,9 @@ class Fuzzer:
         number, kind = dice.randrange(4), dice.randrange(3) << 32
         operation, fields, data = dice.pick(
             (ObjectOperation.GET, {"end": kind | number, "value": 0o1666, "result": 3}, b""),
-            (porters.SEMOP, {"end": number, "result": dice.pick(-1, 0, 1000)}, semops),
-            (porters.MSGSND, {"end": QUEUE | number}, struct.pack("q", 1) + dice.payload(9000)),
-            (porters.MSGRCV, {"end": QUEUE | number, "size": 9000}, b""),
+            (ioproxies.SEMOP, {"end": number, "result": dice.pick(-1, 0, 1000)}, semops),
+            (ioproxies.MSGSND, {"end": QUEUE | number}, struct.pack("q", 1) + dice.payload(9000)),
+            (ioproxies.MSGRCV, {"end": QUEUE | number, "size": 9000}, b""),
             (
                 ObjectOperation.CONTROL,
                 {"end": kind | number, "value": dice.randrange(21)},
@@ -238,7 +238,7 @@ class Fuzzer:
         dice = self.dice
         kind, data = dice.choice(SOCKETS), dice.payload()
         flags = dice.pick(0, 0, 0, dice.randrange(256))
-        state = porters.pack_relay(kind, struct.pack("I", len(data)) + data, flags)
+        state = ioproxies.pack_relay(kind, struct.pack("I", len(data)) + data, flags)
         Path("/state").write_bytes(dice.mutate(state, 0.1))
         operation = dice.pick(ObjectOperation.OPEN, ObjectOperation.CLOSE, 40, 40, 41, 42, 42, 42)
         handle = dice.pick(0, dice.choice(self.descriptors))
@@ -255,7 +255,7 @@ class Fuzzer:
             dice.randint(1, 6),
             dice.pick(ObjectOperation.CLOSE, 48, 49, 49, 50, 50, 51),
         )
-        data, fds = porters.pack_link(dice.choice(SOCKETS), end), ()
+        data, fds = ioproxies.pack_link(dice.choice(SOCKETS), end), ()
         if operation == ObjectOperation.CONNECT:
             data += pack_name(6) + bytes(116)
         elif operation in (ObjectOperation.LISTEN, ObjectOperation.CARRY):
@@ -285,7 +285,7 @@ class Fuzzer:
         data = dice.payload()
         result = dice.pick(0, len(data), len(data), -errno.EINTR, -4000, dice.edge(64) - (1 << 63))
         frame = Frame(
-            dice.pick(Type.ANSWER, porters.PART),
+            dice.pick(Type.ANSWER, ioproxies.PART),
             kind,
             operation,
             id=number,
@@ -301,8 +301,8 @@ class Fuzzer:
         handle, size = dice.choice(HANDLES), dice.pick(0, 4, 8, 36)
         control = struct.pack("QIIQII", handle, 0, dice.pick(*IOCTLS, 1, 2, 3), 0, 16, size)
         opcode, payload = dice.pick(
-            (porters.FUSE_READ, pack_io(handle, 100)),
-            (porters.FUSE_WRITE, pack_io(handle, len(data), data)),
+            (ioproxies.FUSE_READ, pack_io(handle, 100)),
+            (ioproxies.FUSE_WRITE, pack_io(handle, len(data), data)),
             (36, struct.pack("Q", max(unique - dice.randrange(9), 0))),  # INTERRUPT
             (39, control + bytes(16)),  # IOCTL
             (40, struct.pack("QQII", handle, dice.randint(1, 3), 1, 1)),  # POLL
@@ -372,11 +372,11 @@ class Fuzzer:
         """Wait until the porter has answered on both connections, and take its other output."""
         try:
             self.line.sendall(PING)
-            while not self.learn(porters.receive_frame(self.line)):
+            while not self.learn(ioproxies.receive_frame(self.line)):
                 pass
         except ConnectionError:
             self.line.close()
-            self.line = porters.connect_as_peer(2, 1)
+            self.line = ioproxies.connect_as_peer(2, 1)
         self.porter.socket.send(PING)
         while not self.learn(self.porter.receive()):
             pass
@@ -393,7 +393,7 @@ class Fuzzer:
         """Accept a connection, or read from one."""
         if ready is self.kernel:
             with contextlib.suppress(ConnectionResetError):
-                if ready.recv(porters.MAX_PACKET):
+                if ready.recv(ioproxies.MAX_PACKET):
                     return
             # A mutated frame has replaced the channel.
             self.kernel = self.porter.open_channel()
@@ -405,6 +405,6 @@ class Fuzzer:
             self.sockets[-1].setblocking(False)
         else:
             try:
-                self.asked.append(porters.receive_frame(ready))
+                self.asked.append(ioproxies.receive_frame(ready))
             except ConnectionError:
                 self.outgoing = None

@@ -29,8 +29,8 @@ from ssi.node.ioproxy.frames import (
     ObjectOperation,
     Type,
 )
-from support import porters, sandbox
-from support.porters import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
+from support import ioproxies, sandbox
+from support.ioproxies import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
 
 CREATE, NOWAIT, GETVAL, UNDO = 0o1600, 0o4000, 12, 0x1000
 DATA = random.Random(1).randbytes(100_000)
@@ -40,7 +40,7 @@ GHOST = 1 << 20
 
 @pytest.fixture(scope="module")
 def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return porters.compile_porter(tmp_path_factory.mktemp("porter"))
+    return ioproxies.compile_porter(tmp_path_factory.mktemp("porter"))
 
 
 def confined(scenario: Callable[[Porter, Porter], None]) -> Callable[[Path], None]:
@@ -61,7 +61,7 @@ def add_ghost(home: Porter, fd: int) -> int:
         ObjectKind.FILE,
         ObjectOperation.OPEN,
         end=GHOST | FRAME_GHOST,
-        value=porters.start_ghost(fd),
+        value=ioproxies.start_ghost(fd),
     )
     os.close(fd)
     return GHOST | fd
@@ -69,7 +69,7 @@ def add_ghost(home: Porter, fd: int) -> int:
 
 def add_relay(porter: Porter, far: int, handle: int = 0) -> tuple[int, socket.socket]:
     """Start a relay that has read ahead; return its number and the process's socket."""
-    Path("/state").write_bytes(porters.pack_relay(incoming=b"ahead "))
+    Path("/state").write_bytes(ioproxies.pack_relay(incoming=b"ahead "))
     end = porter.call(
         ObjectKind.RELAY, ObjectOperation.OPEN, [far], result=handle, data=b"/state"
     ).result
@@ -184,7 +184,7 @@ def test_the_kernel_reads_a_foreign_fifo(home: Porter, far: Porter) -> None:
     far.send(Frame(Type.ROUTE, id=handle, owner=1, end=end))
     kernel = far.open_channel()
     for unique, data in ((2, b"hello"), (4, b"")):
-        kernel.send(pack_fuse(porters.FUSE_READ, unique, pack_io(handle, 100)))
+        kernel.send(pack_fuse(ioproxies.FUSE_READ, unique, pack_io(handle, 100)))
         assert kernel.recv(999) == struct.pack("IiQ", 16 + len(data), 0, unique) + data
     home.connect()
     assert home.expect(Type.HELD).data == pack_name(5)
@@ -219,7 +219,7 @@ def test_a_relay_carries_a_stream_across_a_freeze(home: Porter, far: Porter) -> 
     frozen = far.call(
         ObjectKind.RELAY, ObjectOperation.FREEZE, [process.fileno()], end=end, data=b"/frozen"
     )
-    assert (frozen.result, Path("/frozen").read_bytes()) == (0, porters.pack_relay())
+    assert (frozen.result, Path("/frozen").read_bytes()) == (0, ioproxies.pack_relay())
     far.call(ObjectKind.RELAY, ObjectOperation.CONTINUE, end=end)
     exchange(process, peer, b"ahead ")
     assert far.expect(Type.GONE).end == end
@@ -236,7 +236,7 @@ def test_a_relay_carries_a_stream_within_one_node(home: Porter, _far: Porter) ->
 @confined
 def test_a_link_carries_a_connection_to_a_named_socket(home: Porter, far: Porter) -> None:
     server = socket.create_server("/root/6", family=socket.AF_UNIX)
-    link, lines = porters.pack_link(socket.SOCK_STREAM, 9), socket.socketpair()
+    link, lines = ioproxies.pack_link(socket.SOCK_STREAM, 9), socket.socketpair()
     connect, listen = link + pack_name(6) + bytes(116), link + struct.pack("II", os.getpid(), 0)
     assert (
         home.call(ObjectKind.SOCKET, ObjectOperation.CONNECT, end=3, value=1, data=connect).result
@@ -257,14 +257,14 @@ def test_a_system_v_queue_blocks_checks_rights_and_is_removed(home: Porter, far:
     end = QUEUE | call_ipc(far, ObjectOperation.GET, QUEUE | 77, value=CREATE).result
     message = struct.pack("q", 3) + b"text"
     waiting = far.begin(
-        ObjectKind.IPC, porters.MSGRCV, owner=1, end=end, size=99, data=pack_caller()
+        ObjectKind.IPC, ioproxies.MSGRCV, owner=1, end=end, size=99, data=pack_caller()
     )
     data = pack_caller(sandbox.USER) + message
     assert (
-        far.call(ObjectKind.IPC, porters.MSGSND, owner=1, end=end, data=data).result
+        far.call(ObjectKind.IPC, ioproxies.MSGSND, owner=1, end=end, data=data).result
         == -errno.EACCES
     )
-    assert call_ipc(far, porters.MSGSND, end, message).result == 0
+    assert call_ipc(far, ioproxies.MSGSND, end, message).result == 0
     assert far.expect(Type.ANSWER, waiting).data == message
     removal = far.begin(
         ObjectKind.IPC, ObjectOperation.CONTROL, owner=1, end=end, data=pack_caller()
@@ -279,12 +279,12 @@ def test_a_system_v_queue_blocks_checks_rights_and_is_removed(home: Porter, far:
 def test_an_heir_restores_a_system_v_queue(_home: Porter, far: Porter) -> None:
     end = QUEUE | call_ipc(far, ObjectOperation.GET, QUEUE | 77, value=CREATE).result
     message = struct.pack("q", 3) + b"text"
-    call_ipc(far, porters.MSGSND, end, message)
+    call_ipc(far, ioproxies.MSGSND, end, message)
     far.set_peers(2)
     far.ping()
     snapshot = Path(f"/run/ssi/objects/{ObjectKind.IPC:d}-{end:016x}").read_bytes()[4:]
     assert far.call(ObjectKind.IPC, ObjectOperation.RESTORE, data=snapshot).result == 77
-    answer = far.call(ObjectKind.IPC, porters.MSGRCV, end=end, size=99, data=pack_caller())
+    answer = far.call(ObjectKind.IPC, ioproxies.MSGRCV, end=end, size=99, data=pack_caller())
     assert answer.data == message
 
 
@@ -304,7 +304,7 @@ def test_a_system_v_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _fa
     messages = b"".join(struct.pack("qII", 1, 1, 0) + text for text in (b"a", b"b", b"c"))
     restore_with_a_kill(home, ObjectKind.IPC, pack_snapshot(QUEUE | 9) + about + messages)
     receive = {"end": QUEUE | 9, "size": 9, "value": NOWAIT, "data": pack_caller()}
-    answers = [home.call(ObjectKind.IPC, porters.MSGRCV, **receive) for _ in range(4)]
+    answers = [home.call(ObjectKind.IPC, ioproxies.MSGRCV, **receive) for _ in range(4)]
     assert [answer.data[8:9] for answer in answers] == [b"a", b"b", b"c", b""]
 
 
@@ -330,7 +330,7 @@ def test_the_next_porter_of_an_heir_makes_later_snapshots(_home: Porter, far: Po
     """A node that has run for longer has higher versions, which its heir takes over."""
     end = QUEUE | call_ipc(far, ObjectOperation.GET, QUEUE | 77, value=CREATE).result
     message, inherited = struct.pack("q", 3) + b"text", 1 << 62
-    call_ipc(far, porters.MSGSND, end, message)
+    call_ipc(far, ioproxies.MSGSND, end, message)
     far.set_peers(2)
     far.ping()
     snapshot = Path(f"/run/ssi/objects/{ObjectKind.IPC:d}-{end:016x}").read_bytes()[4:]
@@ -350,10 +350,10 @@ def test_the_next_porter_of_an_heir_makes_later_snapshots(_home: Porter, far: Po
 @confined
 def test_the_end_of_a_process_undoes_its_semop(_home: Porter, far: Porter) -> None:
     end = call_ipc(far, ObjectOperation.GET, 78, value=CREATE, result=1).result
-    assert call_ipc(far, porters.SEMOP, end, struct.pack("Hhh", 0, 2, UNDO)).result == 0
+    assert call_ipc(far, ioproxies.SEMOP, end, struct.pack("Hhh", 0, 2, UNDO)).result == 0
     assert call_ipc(far, ObjectOperation.CONTROL, end, value=GETVAL).result == 2
     data = pack_caller(pid=8) + struct.pack("Hhh", 0, 0, 0)
-    zero = far.begin(ObjectKind.IPC, porters.SEMOP, owner=1, end=end, result=-1, data=data)
+    zero = far.begin(ObjectKind.IPC, ioproxies.SEMOP, owner=1, end=end, result=-1, data=data)
     call_ipc(far, ObjectOperation.ENDED, 0, value=7)
     assert far.expect(Type.ANSWER, zero).result == 0
     assert call_ipc(far, ObjectOperation.CONTROL, end, value=GETVAL).result == 0
@@ -368,10 +368,10 @@ def test_a_posix_queue_notifies_and_sorts_by_priority(_home: Porter, far: Porter
     end = call(ObjectOperation.OPEN, value=os.O_RDWR, data=pack_caller() + b"q").result
     assert call(ObjectOperation.NOTIFY, end=end, value=1).result == 0
     for priority, text in ((1, b"low"), (5, b"high")):
-        assert call(porters.SEND, end=end, value=priority, data=text).result == 0
+        assert call(ioproxies.SEND, end=end, value=priority, data=text).result == 0
     assert call(ObjectOperation.AWAIT, end=end).result == 1
     assert select.select([local], [], [], 0)[0]
-    answers = [call(porters.RECEIVE, end=end, value=8192) for _ in "12"]
+    answers = [call(ioproxies.RECEIVE, end=end, value=8192) for _ in "12"]
     assert [(answer.value, answer.data) for answer in answers] == [(5, b"high"), (1, b"low")]
     assert call(ObjectOperation.CLOSE, end=end).result == 0
 
@@ -383,9 +383,9 @@ def test_a_repeated_call_runs_once(home: Porter, _far: Porter) -> None:
         Type.CALL, ObjectKind.FILE, ObjectOperation.WRITE, end=add_ghost(home, writer), data=b"once"
     )
     for _line in range(2):
-        with porters.connect_as_peer(2, 1) as line:
+        with ioproxies.connect_as_peer(2, 1) as line:
             line.sendall(call.pack())
-            assert Frame.unpack(porters.receive_frame(line)).result == 4
+            assert Frame.unpack(ioproxies.receive_frame(line)).result == 4
     assert os.read(reader, 99) == b"once"
 
 
@@ -417,29 +417,29 @@ def test_a_peer_may_close_the_far_end_of_a_relay(home: Porter, far: Porter) -> N
 
 @confined
 def test_progress_beyond_the_end_of_a_write_is_ignored(_home: Porter, far: Porter) -> None:
-    listener = socket.create_server(("127.0.0.3", porters.PORT))
+    listener = socket.create_server(("127.0.0.3", ioproxies.PORT))
     far.set_peers(1, 2, 3)
     far.send(Frame(Type.ROUTE, id=GHOST, owner=3, end=GHOST))
     kernel = far.open_channel()
-    kernel.send(pack_fuse(porters.FUSE_WRITE, 2, pack_io(GHOST, 4, b"data")))
+    kernel.send(pack_fuse(ioproxies.FUSE_WRITE, 2, pack_io(GHOST, 4, b"data")))
     line = listener.accept()[0]
-    assert [porters.receive_frame(line) for _ in "12"][1].endswith(b"data")
+    assert [ioproxies.receive_frame(line) for _ in "12"][1].endswith(b"data")
     ping = far.begin(ObjectKind.PROCESS, ObjectOperation.CLOSE, owner=3)
-    porters.receive_frame(line)
-    line.sendall(Frame(porters.PART, id=2, result=5).pack())
+    ioproxies.receive_frame(line)
+    line.sendall(Frame(ioproxies.PART, id=2, result=5).pack())
     line.sendall(Frame(Type.ANSWER, ObjectKind.PROCESS, id=ping).pack())
     far.expect(Type.ANSWER, ping)
     far.send(Frame(Type.ROUTE, id=GHOST, owner=3, end=2 * GHOST))
-    assert Frame.unpack(porters.receive_frame(line)).data == b"data"
+    assert Frame.unpack(ioproxies.receive_frame(line)).data == b"data"
 
 
 @confined
 def test_a_request_shorter_than_its_fields_say_is_refused(_home: Porter, far: Porter) -> None:
     kernel = far.open_channel()
     for request in (
-        pack_fuse(porters.FUSE_WRITE, 2, pack_io(0, 1 << 20)[:20]),
-        pack_fuse(porters.FUSE_WRITE, 2, pack_io(GHOST, 1 << 20, b"data")),
-        pack_fuse(porters.FUSE_READ, 2, bytes(1 << 20))[:80],
+        pack_fuse(ioproxies.FUSE_WRITE, 2, pack_io(0, 1 << 20)[:20]),
+        pack_fuse(ioproxies.FUSE_WRITE, 2, pack_io(GHOST, 1 << 20, b"data")),
+        pack_fuse(ioproxies.FUSE_READ, 2, bytes(1 << 20))[:80],
     ):
         kernel.send(request)
         far.ping()
@@ -466,26 +466,26 @@ def test_an_oversized_answer_in_a_snapshot_is_dropped(*_: Porter) -> None:
     about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 0, 16384, 0)
     answer = struct.pack("IIQQqII", 2, 260_000, 5, 0, 0, 0, ObjectOperation.CLOSE) + bytes(260_000)
     snapshot = pack_snapshot(QUEUE | 9) + about + answer
-    with porters.connect_as_peer(2, 1) as line:
+    with ioproxies.connect_as_peer(2, 1) as line:
         message = pack_caller() + struct.pack("q", 1) + bytes(8000)
         for frame in (
             Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.RESTORE, id=1, data=snapshot),
-            Frame(Type.CALL, ObjectKind.IPC, porters.MSGSND, id=2, end=QUEUE | 9, data=message),
+            Frame(Type.CALL, ObjectKind.IPC, ioproxies.MSGSND, id=2, end=QUEUE | 9, data=message),
             Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.LOOK, id=5, end=QUEUE | 9),
         ):
             line.sendall(frame.pack())
-            answered = Frame.unpack(porters.receive_frame(line))
+            answered = Frame.unpack(ioproxies.receive_frame(line))
             assert answered.result >= 0
             assert len(answered.data) < 30_000
 
 
 def test_an_impossible_result_becomes_eio(program: Path) -> None:
     def run() -> None:
-        with socket.create_server(("127.0.0.2", porters.PORT)) as listener:
+        with socket.create_server(("127.0.0.2", ioproxies.PORT)) as listener:
             porter = Porter(1)
             number = porter.begin(ObjectKind.PROCESS, ObjectOperation.CLOSE, owner=2)
             line, _ = listener.accept()
-        while (call := porters.receive_frame(line))[4] != Type.CALL:
+        while (call := ioproxies.receive_frame(line))[4] != Type.CALL:
             pass
         sent = Frame.unpack(call)
         line.sendall(

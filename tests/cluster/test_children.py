@@ -20,7 +20,7 @@ from support.clusters import (
     run_in_ramdisk,
     set_fault,
 )
-from support.families import PROGRAM, Parent, check_empty, move
+from support.relatives import PROGRAM, Parent, check_empty, move
 from support.terminal import PASSWORD, Terminal, attached
 
 OWN_CLUSTER = ("-m", "256")
