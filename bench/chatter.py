@@ -22,7 +22,7 @@ from ssi.common import totem
 from ssi.host.paths import TOP
 from ssi.node.base.firewall import RECEIPT_PORT
 from ssi.node.cluster.ics import endpoints
-from support.clusters import FIND_DAEMON, Cluster, find_porter, run_in_ramdisk
+from support.clusters import FIND_DAEMON, Cluster, find_ioproxy, run_in_ramdisk
 
 ROOT = TOP / "build/chatter.img"
 MEMORY = ("-m", "400")
@@ -139,7 +139,7 @@ def main() -> None:
         for command in WORK.values():
             cluster.run(NODE, "sh", "-ec", f"exec </dev/null >/dev/null 2>&1; cd /; {command}")
         ssid = run_in_ramdisk(cluster, NODE, f"{FIND_DAEMON} echo $daemon").out.strip()
-        daemons = [ssid, find_porter(cluster, NODE)]
+        daemons = [ssid, find_ioproxy(cluster, NODE)]
         idle = count(cluster, daemons, IDLE)
 
         def print_row(name: str, found: Counts, share: float) -> None:

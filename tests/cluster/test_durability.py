@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, find_porter, started
+from support.clusters import Cluster, Ssi, find_ioproxy, started
 from support.marks import in_soak
 from support.packages import install_packages
 from support.power import crash_after
@@ -103,7 +103,7 @@ print(ctypes.CDLL(None).syncfs(root))
 
 
 def test_no_signal_interrupts_a_held_sync(duo: Cluster) -> None:
-    assert duo.python(1, INTERRUPTED, find_porter(duo, 1)) == "0\n"
+    assert duo.python(1, INTERRUPTED, find_ioproxy(duo, 1)) == "0\n"
 
 
 SQLITE = """\

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.clusters import Cluster, find_porter
+from support.clusters import Cluster, find_ioproxy
 from support.fifos import Actor, Refused, acting, connect
 from support.terminal import PASSWORD, attached
 
@@ -106,11 +106,11 @@ def test_open_without_waiting(fifo: str, pair: tuple[Actor, Actor]) -> None:
 def test_a_close_is_complete_when_it_returns(
     trio: Cluster, fifo: str, actors: dict[int, Actor], others: int
 ) -> None:
-    """The home is busy, so the porter's children, which open the ends, start and exit slowly."""
+    """The home is busy, so the I/O proxy's children, which open the ends, start and exit slowly."""
     writer, home, reader = (actors[node] for node in NODES)
     ends = {actor: actor.read(fifo, os.O_NONBLOCK).result() for actor in (home, reader)}
-    porter = find_porter(trio, 2)
-    trio.run(2, "chrt", "--reset-on-fork", "--fifo", "--pid", "1", porter)
+    ioproxy = find_ioproxy(trio, 2)
+    trio.run(2, "chrt", "--reset-on-fork", "--fifo", "--pid", "1", ioproxy)
     try:
         with trio.start(2, "sh", "-c", "nice -n -10 yes >/dev/null & cat; kill $!"):
             for _ in range(100 // (1 + others)):
@@ -121,7 +121,7 @@ def test_a_close_is_complete_when_it_returns(
                 for one in opening:
                     writer.do("close", one.result())
     finally:
-        trio.run(2, "chrt", "--other", "--pid", "0", porter)
+        trio.run(2, "chrt", "--other", "--pid", "0", ioproxy)
 
 
 def test_an_open_that_waits_is_interrupted(trio: Cluster, fifo: str) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from support.clusters import Cluster, find_porter
+from support.clusters import Cluster, find_ioproxy
 
 # Takes three kinds of locks. The first copy starts a second on node 2 while it holds them.
 LOCKS = """\
@@ -51,7 +51,7 @@ def test_a_process_that_has_just_started_is_in_proc(trio: Cluster) -> None:
     assert trio.python(1, JUST_STARTED).split() == ["True"] * 10
 
 
-# The porter takes the held calls. A signal comes while the porter is stopped.
+# The I/O proxy takes the held calls. A signal comes while the I/O proxy is stopped.
 INTERRUPTED = """\
 import ctypes, os, signal, subprocess, sys
 porter, pid = map(int, sys.argv[1:])
@@ -69,5 +69,5 @@ wakes.wait()
 def test_no_signal_interrupts_the_check_of_a_pid(trio: Cluster) -> None:
     """Many programs take any error of kill(PID, 0) but EPERM for a stale PID file."""
     pid = trio.run(2, "sh", "-c", "sleep 1000 >/dev/null 2>&1 & echo $!").strip()
-    assert trio.python(1, INTERRUPTED, find_porter(trio, 1), pid) == "0 0\n"
+    assert trio.python(1, INTERRUPTED, find_ioproxy(trio, 1), pid) == "0 0\n"
     trio.run(2, "kill", pid)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from support.clusters import find_porter, run_in_ramdisk
+from support.clusters import find_ioproxy, run_in_ramdisk
 
 HANDLES = """
 import ctypes, os, signal, struct, sys, time
@@ -71,7 +71,7 @@ def test_an_interrupted_write_counts_what_a_dead_home_has_taken(trio):
     with trio.start(2, "sh", "-c", script) as reader, trio.start_python(1, WRITES) as writer:
         pid = writer.stdout.readline().decode().strip()
         assert reader.stdout.readline() == b"4096\n"
-        run_in_ramdisk(trio, 3, f"kill -STOP {find_porter(trio, 3)}")
+        run_in_ramdisk(trio, 3, f"kill -STOP {find_ioproxy(trio, 3)}")
         trio.run(1, "kill", "-ALRM", pid)
         trio.crash(3)
         written = int(writer.stdout.read())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The porter of a node is killed: its users hear of that, and the next use works."""
+"""The I/O proxy of a node is killed: its users hear of that, and the next use works."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ import pytest
 
 from ssi.testing import wait_until
 from support import ipc, queues
-from support.clusters import FIND_PORTER, Cluster, find_porter, run_in_ramdisk, set_fault
+from support.clusters import FIND_IOPROXY, Cluster, find_ioproxy, run_in_ramdisk, set_fault
 from support.fifos import Doing, Refused, acting
 
 
-def kill_porter(cluster: Cluster, node: int) -> None:
-    """Kill a node's porter, and wait for the next porter."""
-    killed = find_porter(cluster, node)
+def kill_ioproxy(cluster: Cluster, node: int) -> None:
+    """Kill a node's I/O proxy, and wait for the next I/O proxy."""
+    killed = find_ioproxy(cluster, node)
     assert killed
     cluster.ssi(
         "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "kill", "-9", killed
     )
-    wait_until(lambda: find_porter(cluster, node) not in {"", killed}, "another porter")
+    wait_until(lambda: find_ioproxy(cluster, node) not in {"", killed}, "another I/O proxy")
 
 
-# ssid waits at its fault's point, and goes on when the porter is dead.
+# ssid waits at its fault's point, and goes on when the I/O proxy is dead.
 KILL_AT_POINT = f"""
-porter=$({FIND_PORTER})
+porter=$({FIND_IOPROXY})
 until [ -e /run/ssi/public/fault.reached ]; do sleep 0.1; done
 kill -9 $porter
 while grep -qs '^State:.[^Z]' /proc/$porter/status; do sleep 0.1; done
@@ -35,14 +35,14 @@ echo go >/run/ssi/public/fault.reached
 """
 
 
-def crash_and_kill_heirs_porter(cluster: Cluster, point: str) -> None:
-    """Crash node 3, and kill the porter of node 1 at a point of the takeover."""
-    killed, command = find_porter(cluster, 1), shlex.join(["setsid", "sh", "-c", KILL_AT_POINT])
+def crash_and_kill_heirs_ioproxy(cluster: Cluster, point: str) -> None:
+    """Crash node 3, and kill the I/O proxy of node 1 at a point of the takeover."""
+    killed, command = find_ioproxy(cluster, 1), shlex.join(["setsid", "sh", "-c", KILL_AT_POINT])
     run_in_ramdisk(cluster, 1, "rm -f /run/ssi/public/fault.reached")
     run_in_ramdisk(cluster, 1, f"{command} </dev/null >/dev/null 2>&1 &")
     set_fault(cluster, 1, f"{point} wait")
     cluster.crash(3)
-    wait_until(lambda: find_porter(cluster, 1) not in {"", killed}, "another porter")
+    wait_until(lambda: find_ioproxy(cluster, 1) not in {"", killed}, "another I/O proxy")
 
 
 def outcome(doing: Doing) -> object:
@@ -61,21 +61,21 @@ def test_a_fifo(shared: Cluster) -> None:
         reading = reader.do("open", path, os.O_RDONLY)
         waiting = reader.begin("read", reading, 10)
         waiting.wait_blocked()
-        kill_porter(shared, 2)
+        kill_ioproxy(shared, 2)
         assert outcome(waiting) == "EIO"
         reading = reader.do("open", path, os.O_RDONLY)
         home.do("write", writing, "word")
         assert reader.do("read", reading, 10) == "word"
 
 
-def test_a_fifo_whose_heir_loses_its_porter(shared: Cluster) -> None:
+def test_a_fifo_whose_heir_loses_its_ioproxy(shared: Cluster) -> None:
     path = "/root/inherited"
     shared.run(1, "mkfifo", path)
     with acting(shared, 1, 2, 3) as [reader, writer, home]:
         home.do("open", path, os.O_RDWR)
         waiting = reader.begin("read", reader.do("open", path, os.O_RDWR), 10)
         waiting.wait_blocked()
-        crash_and_kill_heirs_porter(shared, "fifo-gathering")
+        crash_and_kill_heirs_ioproxy(shared, "fifo-gathering")
         try:
             writer.do("write", writer.do("open", path, os.O_WRONLY | os.O_NONBLOCK), "word")
             assert waiting.result() == "word"
@@ -83,11 +83,11 @@ def test_a_fifo_whose_heir_loses_its_porter(shared: Cluster) -> None:
             shared.reset(1, 2, 3)
 
 
-def test_a_queue_whose_heir_loses_its_porter(shared: Cluster) -> None:
+def test_a_queue_whose_heir_loses_its_ioproxy(shared: Cluster) -> None:
     with ipc.using(shared, 2, 3) as [actor, home]:
         queue = home.do("msgget", 0x5516)
         actor.do("msgsnd", queue, 1, "word")
-        crash_and_kill_heirs_porter(shared, "heir-restoring")
+        crash_and_kill_heirs_ioproxy(shared, "heir-restoring")
         try:
             assert actor.do("msgrcv", queue) == [1, "word"]
             actor.do("rmid", ipc.QUEUE, queue)
@@ -103,7 +103,7 @@ def test_a_device(shared: Cluster) -> None:
         terminal = actor.do("open", path, os.O_RDWR | os.O_NOCTTY)
         waiting = actor.begin("read", terminal, 10)
         waiting.wait_blocked()
-        kill_porter(shared, 2)
+        kill_ioproxy(shared, 2)
         assert outcome(waiting) == "EIO"
         terminal = actor.do("open", path, os.O_RDWR | os.O_NOCTTY)
         home.do("write", master, "word\n")
@@ -116,7 +116,7 @@ def test_a_system_v_queue(shared: Cluster) -> None:
         assert actor.do("msgget", 0x5515, 0) == queue
         waiting = actor.begin("msgrcv", queue)
         waiting.wait_blocked()
-        kill_porter(shared, 2)
+        kill_ioproxy(shared, 2)
         # The call is repeated, and waits on.
         home.do("msgsnd", queue, 1, "word")
         assert waiting.result() == [1, "word"]
@@ -130,7 +130,7 @@ def test_a_posix_queue(shared: Cluster) -> None:
         ours = actor.do("open", "/dying")
         waiting = actor.begin("receive", ours)
         waiting.wait_blocked()
-        kill_porter(shared, 2)
+        kill_ioproxy(shared, 2)
         assert outcome(waiting) == "EIO"
         ours = actor.do("open", "/dying")
         home.do("send", queue, "word")
@@ -139,7 +139,7 @@ def test_a_posix_queue(shared: Cluster) -> None:
 
 
 def test_no_heir_gets_the_old_messages_of_a_queue(shared: Cluster) -> None:
-    """The next porter does not know the queue, and so sends no snapshot after a local receive."""
+    """The next I/O proxy does not know the queue, so it sends no replica after a local receive."""
 
     def count_snapshots() -> int:
         return len(run_in_ramdisk(shared, 1, "grep -l stale-queue /run/ssi/objects/*").out.split())
@@ -148,7 +148,7 @@ def test_no_heir_gets_the_old_messages_of_a_queue(shared: Cluster) -> None:
         queue = home.do("open", "/stale-queue", queues.CREAT | queues.RDWR)
         actor.do("send", actor.do("open", "/stale-queue"), "once")
         assert count_snapshots() == 1
-        kill_porter(shared, 2)
+        kill_ioproxy(shared, 2)
         assert home.do("receive", queue) == [0, "once"]
         wait_until(lambda: not count_snapshots(), "node 1 forgets the snapshot", timeout=30)
         home.do("unlink", "/stale-queue")
@@ -166,7 +166,7 @@ def test_a_socket(shared: Cluster, node: int) -> None:
             assert client.do("read", there, 10) == word
             waiting = client.begin("read", there, 10)
             waiting.wait_blocked()
-            kill_porter(shared, node)
+            kill_ioproxy(shared, node)
             assert outcome(waiting) in {"", "ECONNRESET"}
             assert outcome(server.begin("read", here, 10)) in {"", "ECONNRESET"}
 
@@ -200,18 +200,18 @@ def test_one_end_of_a_pair_has_moved(shared: Cluster, node: int, ends: set[str])
         assert process.stdout
         writer, reader = process.stdout.readline().decode().split()
         shared.run(1, "migrate", "2", reader)
-        kill_porter(shared, node)
+        kill_ioproxy(shared, node)
         shared.run(3, "kill", "-USR1", writer)
         out, _ = process.communicate(timeout=60)
     assert out.decode().strip() in ends
 
 
 COMMANDS = 24
-"""More than the frames that a porter reads from ssid in one turn."""
+"""More than the frames that an I/O proxy reads from ssid in one turn."""
 
 STARTS = """
 import subprocess, sys
-subprocess.run(["onnode", "2", "cat"], input=b"")  # the porters connect
+subprocess.run(["onnode", "2", "cat"], input=b"")  # the I/O proxies connect
 print("ready", flush=True)
 sys.stdin.readline()
 cats = [
@@ -226,16 +226,16 @@ print(*{cat.wait() for cat in cats})
 
 
 def test_calls_that_overtake_the_news_of_their_ghosts(shared: Cluster) -> None:
-    """A porter that has not run for a while finds the calls before all of ssid's frames."""
-    porter = find_porter(shared, 1)
+    """An I/O proxy that has not run for a while finds the calls before all of ssid's frames."""
+    ioproxy = find_ioproxy(shared, 1)
     count = "cat /proc/[0-9]*/comm 2>/dev/null | grep -cx cat"
     with shared.start(1, "python3", "-c", STARTS, str(COMMANDS)) as starts:
         assert starts.stdout.readline() == b"ready\n"
-        run_in_ramdisk(shared, 1, f"kill -STOP {porter}")
+        run_in_ramdisk(shared, 1, f"kill -STOP {ioproxy}")
         try:
             starts.stdin.write(b"\n")
             starts.stdin.flush()
             wait_until(lambda: int(run_in_ramdisk(shared, 2, count).out) >= COMMANDS, "all read")
         finally:
-            run_in_ramdisk(shared, 1, f"kill -CONT {porter}")
+            run_in_ramdisk(shared, 1, f"kill -CONT {ioproxy}")
         assert starts.communicate(b"\n", timeout=120)[0] == b"0\n"

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk
+from support.clusters import Cluster, find_ioproxy, kill_daemon, run_in_ramdisk
 from support.fifos import Refused
 from support.ipc import NOWAIT, QUEUE, SEMAPHORES, using
 
@@ -256,8 +256,8 @@ def test_a_dead_waiter_takes_nothing_from_a_slow_home(trio: Cluster, key: int, k
             given = home.do("semget", key, 1)
             other.begin("semop", given, [[0, -1, 0]])
             wait_until(lambda: home.do("semctl", given, 0, GETNCNT) == 1, "the call has arrived")
-        porter = find_porter(trio, 1)
-        pause = f"kill -STOP {porter}; (sleep 3; kill -CONT {porter}) <&- >&- 2>&- &"
+        ioproxy = find_ioproxy(trio, 1)
+        pause = f"kill -STOP {ioproxy}; (sleep 3; kill -CONT {ioproxy}) <&- >&- 2>&- &"
         assert run_in_ramdisk(trio, 1, pause).status == 0
         other.kill()
         other.close()

@@ -129,7 +129,7 @@ else:
 
 
 def test_a_stop_names_just_the_processes_that_it_ends(duo: Cluster) -> None:
-    duo.run(2, "ipcrm", "-q", duo.run(1, "ipcmk", "-Q").split()[-1])  # starts the porter
+    duo.run(2, "ipcrm", "-q", duo.run(1, "ipcmk", "-Q").split()[-1])  # starts the I/O proxy
     pid = int(duo.python(2, LISTENS))
     moves = duo.run(2, "sh", "-c", "sleep 1000 <&- >&- 2>&- & echo $!").strip()
     stopped = duo.ssi.try_("stop", "--json", str(duo.number), "2")

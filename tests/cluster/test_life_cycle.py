@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk
+from support.clusters import Cluster, find_ioproxy, kill_daemon, run_in_ramdisk
 from support.relatives import Parent, move
 
 STOPPED, CONTINUED = signal.SIGSTOP << 8 | 0x7F, 0xFFFF
@@ -328,7 +328,7 @@ def test_a_signal_does_not_interrupt_a_connect_that_need_not_wait(trio: Cluster)
     ],
     ids=["a command starts", "a body closes its output"],
 )
-def test_a_new_daemon_has_not_heard_from_its_porter(trio: Cluster, command: str) -> None:
+def test_a_new_daemon_has_not_heard_from_its_ioproxy(trio: Cluster, command: str) -> None:
     directory = trio.run(1, "mktemp", "-d", "-p", "/root").strip()
     command = command.format(gate="until [ -e go ]; do sleep 0.1; done")
     script = f"cd {directory}; {{ {command}\n}} | cat >out; touch ended"
@@ -338,8 +338,8 @@ def test_a_new_daemon_has_not_heard_from_its_porter(trio: Cluster, command: str)
         return trio.try_run(3, "sh", "-c", f"cd {directory}; {test}").status == 0
 
     wait_until(lambda: has("test -s out"), "the script runs")
-    porter = find_porter(trio, 1)
-    pause = f"kill -STOP {porter}; (sleep 6; kill -CONT {porter}) <&- >&- 2>&- &"
+    ioproxy = find_ioproxy(trio, 1)
+    pause = f"kill -STOP {ioproxy}; (sleep 6; kill -CONT {ioproxy}) <&- >&- 2>&- &"
     assert run_in_ramdisk(trio, 1, pause).status == 0
     kill_daemon(trio, 1)
     trio.run(3, "touch", f"{directory}/go")

@@ -401,8 +401,8 @@ else:
 """
 
 
-def test_the_porter_survives_the_close_of_a_relay_at_home(trio: Cluster) -> None:
-    porter = trio.try_run(1, "pidof", "porter", ramdisk=True).out.split()
+def test_the_ioproxy_survives_the_close_of_a_relay_at_home(trio: Cluster) -> None:
+    ioproxy = trio.try_run(1, "pidof", "porter", ramdisk=True).out.split()
     assert trio.run(1, "python3", "-c", CLOSES_AT_HOME) == "b''\n"
     assert trio.run(1, "onnode", "2", "echo", "carried") == "carried\n"
-    assert min(porter, key=int) in trio.try_run(1, "pidof", "porter", ramdisk=True).out.split()
+    assert min(ioproxy, key=int) in trio.try_run(1, "pidof", "porter", ramdisk=True).out.split()

@@ -308,7 +308,7 @@ def test_who_uses_it_dies(shared: Cluster, name: str) -> None:
         third.begin("receive", using_it).wait_blocked()
         shared.crash(3)
         wait_until(lambda: shared.status()[1]["members"] == [1, 2], "its death is confirmed")
-        ours = two.do("open", name)  # the home's porter answers after it has heard of the death
+        ours = two.do("open", name)  # the home's I/O proxy answers after it has heard of the death
         for text in ("a", "b"):
             one.do("send", kept, text)
         assert two.do("receive", ours)[1] == "a"

@@ -17,7 +17,7 @@ import pytest
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
 from support.clusters import Ssi, answers, kill_daemon, run_in_ramdisk, started
-from support.hosts import far_hosts
+from support.hosts import remote_hosts
 from support.person import Person
 
 APPEND = """
@@ -67,7 +67,7 @@ READ = "dd if=/root/block bs=4k iflag=direct"
 
 @pytest.fixture(scope="class")
 def hosts(person):
-    with far_hosts(person, 2) as hosts:
+    with remote_hosts(person, 2) as hosts:
         yield hosts
 
 
@@ -351,7 +351,7 @@ def test_far_nodes_use_a_mirror_and_reboot(ssi):
 @pytest.mark.slow
 def test_ten_hosts(ssi, person):
     names = ",".join("abcdefghij")
-    with far_hosts(person, 10) as hosts, started(ssi, 12, "--hosts", names) as cluster:
+    with remote_hosts(person, 10) as hosts, started(ssi, 12, "--hosts", names) as cluster:
         assert len(set(list_hosts(cluster).values())) == 11
         cluster.run(12, "onall", "sh", "-c", "hostname >>/root/all; sync /root/all")
         for host in hosts[3:]:

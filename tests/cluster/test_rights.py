@@ -13,7 +13,7 @@ from support.clusters import started
 USER = ("setpriv", "--reuid=1000", "--regid=1000", "--clear-groups", "env", "--chdir=/")
 DLM = 21064
 CHECK_CALLERS = {22, 329, 330}
-"""sshd, ssid and the porter."""
+"""sshd, ssid and the I/O proxy."""
 
 LIST = """
 import json, socket, struct

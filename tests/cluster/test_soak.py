@@ -15,10 +15,10 @@ from soak.journal import Journal
 from soak.patience import FOR_EVER_S, Violation
 from soak.run import Run, Settings
 from support.clusters import started
-from support.hosts import far_hosts
+from support.hosts import remote_hosts
 
 SETTINGS = Settings(
-    # This seed begins with a killed ssid and a crash, and goes on with a stop and a killed porter.
+    # This seed kills ssid and crashes a node, and then stops a node and kills an I/O proxy.
     seed=int(os.environ.get("SOAK_SEED", "1702")),
     minutes=float(os.environ.get("SOAK_MINUTES", "1.5")),
     disks=int(os.environ.get("SOAK_DISKS", "1")),
@@ -30,7 +30,7 @@ SETTINGS = Settings(
 @pytest.fixture
 def cluster(ssi):
     options = ["-m", "400", "--disks", str(SETTINGS.disks)]
-    with far_hosts(ssi.person, SETTINGS.hosts - 1) as hosts:
+    with remote_hosts(ssi.person, SETTINGS.hosts - 1) as hosts:
         options += ["--hosts", ",".join(["localhost", *(host.name for host in hosts)])]
         with started(ssi, len(NODES), *options) as cluster:
             cluster.hosts = {host.name: host for host in hosts}

@@ -513,7 +513,7 @@ done
 
 
 def count_fds(cluster: Cluster, node: int) -> int:
-    """Return how many descriptors the porter of a node has."""
+    """Return how many descriptors the I/O proxy of a node has."""
     return max(map(int, cluster.try_run(node, "sh", "-c", COUNT_FDS, ramdisk=True).out.split()))
 
 
@@ -642,7 +642,7 @@ def check_answer(server: Actor, here: int, client: Actor, there: int, path: str)
 
 
 def children(cluster: Cluster, node: int) -> str:
-    """Return the processes that wait in the porter's stead."""
+    """Return the processes that wait in the I/O proxy's stead."""
     script = "pgrep -x -P $(pgrep -o -x porter) porter || true"
     words = ["exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c", script]
     return cluster.ssi(*words)

@@ -51,7 +51,7 @@ def pass_on(giver: Actor, by: int, taker: Actor, to: int, *fds: int) -> list[int
 def holders(cluster: Cluster, node: int) -> int:
     """Return how many descriptors a node keeps open for others.
 
-    The porter has both ends of two pipes of its own.
+    The I/O proxy has both ends of two pipes of its own.
     """
     script = """
         for one in $(pidof porter); do ls -l /proc/$one/fd; done | grep -c pipe: >/tmp/pipes

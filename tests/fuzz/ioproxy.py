@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Fuzzes the porter of node 1 as its ssid, as the porter of node 2, and on the lines of links.
+"""Fuzzes the I/O proxy of node 1 as its ssid, as that of node 2, and on the lines of links.
 
 The fuzzer learns the numbers of objects from the answers. The kernel's requests are always valid.
 """
@@ -29,7 +29,7 @@ from ssi.node.ioproxy.frames import (
     Type,
 )
 from support import ioproxies, sandbox
-from support.ioproxies import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
+from support.ioproxies import QUEUE, IoProxy, pack_caller, pack_fuse, pack_io, pack_name
 
 Call = tuple[ObjectKind, int, dict[str, Any], tuple[int, ...]]
 """The kind, the operation, further fields of the frame, and descriptors."""
@@ -47,7 +47,7 @@ HANDLES = (
 
 
 def fuzz(dice: Dice) -> None:
-    """Run one porter through STEPS random steps."""
+    """Run one I/O proxy through STEPS random steps."""
     fuzzer = Fuzzer(dice)
     steps = (
         *[fuzzer.call] * 10,
@@ -59,7 +59,7 @@ def fuzz(dice: Dice) -> None:
         fuzzer.configure,
     )
     for step in range(STEPS):
-        # The porter closes a line after a malformed frame.
+        # The I/O proxy closes a line after a malformed frame.
         with contextlib.suppress(ConnectionError):
             dice.choice(steps)()
         if step % 4 == 3:
@@ -67,11 +67,11 @@ def fuzz(dice: Dice) -> None:
 
 
 class Fuzzer:
-    """The surroundings of one porter."""
+    """The surroundings of one I/O proxy."""
 
     def __init__(self, dice: Dice) -> None:
         self.dice = dice
-        self.porter = Porter(1)
+        self.ioproxy = IoProxy(1)
         self.ids = itertools.count(1)
         self.ends: dict[int, list[int]] = defaultdict(lambda: [0])
         self.sent = [(False, PING)]
@@ -81,7 +81,7 @@ class Fuzzer:
         self.outgoing: socket.socket | None = None
         self.listener = socket.create_server(("127.0.0.2", ioproxies.PORT))
         self.line = ioproxies.connect_as_peer(2, 1)
-        self.kernel = self.porter.open_channel()
+        self.kernel = self.ioproxy.open_channel()
         self.kernel.setblocking(False)
         self.server = socket.create_server("/root/6", family=socket.AF_UNIX)
         os.mkfifo("/root/5")
@@ -90,7 +90,7 @@ class Fuzzer:
         fds += [self.make_pair(kind, self.sockets) for kind in SOCKETS]
         self.ghost = ioproxies.start_ghost(*fds)
         self.descriptors = [GHOST | fd for fd in fds]
-        self.porter.call(
+        self.ioproxy.call(
             ObjectKind.FILE, ObjectOperation.OPEN, end=GHOST | FRAME_GHOST, value=self.ghost
         )
 
@@ -120,7 +120,7 @@ class Fuzzer:
         if by_peer:
             self.line.sendall(packet)
         else:
-            socket.send_fds(self.porter.socket, [packet], fds)
+            socket.send_fds(self.ioproxy.socket, [packet], fds)
         for fd in fds:
             os.close(fd)
 
@@ -139,7 +139,7 @@ class Fuzzer:
             flags |= Flag.THERE
         owner, number = dice.pick(2, 2, 2, 1), next(self.ids)
         packet = Frame(Type.CALL, kind, operation, flags, owner, id=number, **fields).pack()
-        # A ghost with the PID of the fuzzer or the porter would give away their connection.
+        # A ghost with the PID of the fuzzer or the I/O proxy would give away their connection.
         packet = self.mutate(packet)
         if packet[5:7] == bytes([ObjectKind.FILE, ObjectOperation.OPEN]):
             packet = packet[:12] + struct.pack("I", self.ghost) + packet[16:]
@@ -277,7 +277,7 @@ class Fuzzer:
         self.send(packet[:4] + bytes([kind]) + packet[5:], by_peer=by_peer)
 
     def answer(self) -> None:
-        """Answer a call of the porter."""
+        """Answer a call of the I/O proxy."""
         dice = self.dice
         if not self.asked or not self.outgoing:
             return
@@ -315,11 +315,11 @@ class Fuzzer:
         """Send one of ssid's other frames, or lose node 2, a line or ssid."""
         dice, chance = self.dice, self.dice.random()
         if chance < 0.08:
-            self.porter.set_peers(1)
-            self.porter.set_peers(1, 2)
+            self.ioproxy.set_peers(1)
+            self.ioproxy.set_peers(1, 2)
         elif chance < 0.12:
-            self.porter.socket.close()
-            self.porter.connect()
+            self.ioproxy.socket.close()
+            self.ioproxy.connect()
         elif chance < 0.16:
             self.line.sendall(struct.pack("I", 1 << 20) + dice.randbytes(SIZE))
         else:
@@ -359,7 +359,7 @@ class Fuzzer:
         for line in self.links[-3:]:
             exercise(dice, line, dice.mutate(struct.pack("II", kind, len(data)) + data))
 
-    # -- the porter's frames -------------------------------------------------------------------
+    # -- the I/O proxy's frames -------------------------------------------------------------------
 
     def learn(self, packet: bytes) -> bool:
         """Note the end in a frame; return whether the frame answers PING."""
@@ -369,7 +369,7 @@ class Fuzzer:
         return (kind, of, number) == (Type.ANSWER, ObjectKind.PROCESS, HEAD.unpack(PING)[7])
 
     def settle(self) -> None:
-        """Wait until the porter has answered on both connections, and take its other output."""
+        """Wait until the I/O proxy has answered on both connections, and take its other output."""
         try:
             self.line.sendall(PING)
             while not self.learn(ioproxies.receive_frame(self.line)):
@@ -377,11 +377,11 @@ class Fuzzer:
         except ConnectionError:
             self.line.close()
             self.line = ioproxies.connect_as_peer(2, 1)
-        self.porter.socket.send(PING)
-        while not self.learn(self.porter.receive()):
+        self.ioproxy.socket.send(PING)
+        while not self.learn(self.ioproxy.receive()):
             pass
-        while self.porter.fds:
-            self.sockets.append(self.porter.take_socket())
+        while self.ioproxy.fds:
+            self.sockets.append(self.ioproxy.take_socket())
             self.sockets[-1].setblocking(False)
         del self.sockets[:-40], self.links[:-10]
         while ready := select.select(
@@ -396,7 +396,7 @@ class Fuzzer:
                 if ready.recv(ioproxies.MAX_PACKET):
                     return
             # A mutated frame has replaced the channel.
-            self.kernel = self.porter.open_channel()
+            self.kernel = self.ioproxy.open_channel()
             self.kernel.setblocking(False)
         elif ready is self.listener:
             self.outgoing = ready.accept()[0]

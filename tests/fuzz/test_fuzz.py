@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Fuzzes the porter, the switch and the launcher under ASan and UBSan, for FUZZ_MINUTES in all.
+"""Fuzzes the I/O proxy, the switch and the launcher under ASan and UBSan, for FUZZ_MINUTES in all.
 
 Each round has a new sandbox and the next seed, from FUZZ_SEED on. The seed fixes the fuzzer's
 choices, but not the timing of the program's children.
@@ -20,7 +20,7 @@ from fuzz import ioproxy, launcher, switch
 from fuzz.mutation import Dice
 from ssi.host.build.compiled import LAUNCHER
 from ssi.host.paths import NATIVE
-from support.ioproxies import compile_porter
+from support.ioproxies import compile_ioproxy
 from support.sandbox import compile_sanitized, run_confined
 
 SEED = int(os.environ.get("FUZZ_SEED", "1"))
@@ -40,8 +40,8 @@ def run_rounds(program: Path, fuzz: Callable[[Dice], None], share: float) -> Non
             return
 
 
-def test_porter(tmp_path: Path) -> None:
-    run_rounds(compile_porter(tmp_path), ioproxy.fuzz, 0.7)
+def test_ioproxy(tmp_path: Path) -> None:
+    run_rounds(compile_ioproxy(tmp_path), ioproxy.fuzz, 0.7)
 
 
 def test_switch(tmp_path: Path) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Tries each call that ssid or the porter carries out for a process of another node.
+"""Tries each call that ssid or the I/O proxy carries out for a process of another node.
 
     permissions.py targets       as root: prints the targets, which last until the input ends
     permissions.py calls JSON    prints the result of each call on each target

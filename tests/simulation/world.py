@@ -240,7 +240,7 @@ class Node:
 
 
 class IoProxy:
-    """The porter of processes without descriptors."""
+    """The I/O proxy of processes without descriptors."""
 
     share_ghost = forget_ghost = close_descriptor = route = remove_route = owner = returns(0)
     wait_ready = returns_later(None)

@@ -14,7 +14,7 @@ SKEW_S = 1.0
 DEATHS = frozenset({"crash", "stop", "partition", "boot"})
 """The faults during which a node is absent. "boot" is the run's start, before all workers run."""
 CARRIED = DEATHS | {"porter"}
-"""Calls on another node's descriptors and objects fail when a porter is killed."""
+"""Calls on another node's descriptors and objects fail when an I/O proxy is killed."""
 MOVED = CARRIED | {"ssid"}
 """A process that moves home is lost if that node's ssid is killed in the last phase."""
 SERVED = DEATHS | {"cut move"}

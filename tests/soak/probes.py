@@ -43,7 +43,7 @@ def _run_in_ramdisk(cluster: Cluster, node: int, script: str) -> str:
 
 
 def measure(cluster: Cluster, node: int) -> list[Sample]:
-    """Return the sizes of a node's ssid and porter, as far as they run."""
+    """Return the sizes of a node's ssid and I/O proxy, as far as they run."""
     rows = [line.split() for line in _run_in_ramdisk(cluster, node, MEASURE).splitlines()]
     return [
         Sample(row[0], node, steady_time(), *map(int, row[1:])) for row in rows if len(row) == 4

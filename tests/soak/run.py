@@ -202,7 +202,7 @@ class Run:
     def _sample(self) -> list[Sample]:
         samples = [one for node in NODES for one in probes.measure(self._cluster, node)]
         if len(samples) != 2 * len(NODES):
-            raise Violation(f"a node lacks its ssid or its porter: {samples}")
+            raise Violation(f"a node lacks its ssid or its I/O proxy: {samples}")
         return samples
 
     def _measure(self) -> None:

@@ -289,7 +289,7 @@ def kill_daemon(cluster: Cluster, node: int) -> None:
     run_in_ramdisk(cluster, node, f"{FIND_DAEMON} kill -9 $daemon")
 
 
-FIND_PORTER = """\
+FIND_IOPROXY = """\
 for process in /proc/[0-9]*; do
     read -r name <$process/comm && [ "$name" = porter ] || continue
     parent=$(sed -n 's/^PPid:[^0-9]*//p' $process/status)
@@ -300,10 +300,10 @@ done 2>/dev/null
 """Not what it has forked."""
 
 
-def find_porter(cluster: Cluster, node: int) -> str:
-    """Return the PID of a node's porter, "" if there is none."""
+def find_ioproxy(cluster: Cluster, node: int) -> str:
+    """Return the PID of a node's I/O proxy, "" if there is none."""
     return cluster.ssi(
-        "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c", FIND_PORTER
+        "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c", FIND_IOPROXY
     ).strip()
 
 

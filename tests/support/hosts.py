@@ -171,7 +171,7 @@ class Host:
 
 
 @contextlib.contextmanager
-def far_hosts(person, count):
+def remote_hosts(person, count):
     """Yield hosts a, b, c…, which the person's ssh knows by these names."""
     if not count:
         yield []

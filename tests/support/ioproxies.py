@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Real porters in a sandbox, and the parts of their ssid, their peers and their kernel."""
+"""Real I/O proxies in a sandbox, and the parts of their ssid, their peers and their kernel."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ TOKEN = bytes(range(32))
 MAX_PACKET = 1 << 19
 
 
-def compile_porter(directory: Path) -> Path:
-    """Compile the porter with the sanitizers, for a stock kernel."""
+def compile_ioproxy(directory: Path) -> Path:
+    """Compile the I/O proxy with the sanitizers, for a stock kernel."""
     wrap = "-Wl,--wrap=open_by_handle_at,--wrap=ioctl,--wrap=preadv2,--wrap=pwritev2"
     wrap += ",--wrap=syscall"
     sources = (*IO_PROXY.sources, Path(__file__).with_name("stock_kernel.c"))
@@ -105,7 +105,7 @@ def connect_soon(path: str, is_alive: Callable[[], bool]) -> socket.socket:
 
 
 def connect_as_peer(node: int, to: int) -> socket.socket:
-    """Open a line to a porter, as the porter of `node` would."""
+    """Open a line to an I/O proxy, as the I/O proxy of `node` would."""
     line = socket.socket()
     line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     line.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -125,15 +125,15 @@ def receive_frame(line: socket.socket) -> bytes:
     while len(packet) < size:
         more = line.recv(size - len(packet))
         if not more:
-            raise ConnectionResetError("the porter has closed the line")
+            raise ConnectionResetError("the I/O proxy has closed the line")
         packet += more
         if len(packet) == SIZE:
             size += struct.unpack_from("I", packet)[0]
     return packet
 
 
-class Porter:
-    """A running porter with the address 127.0.0.NODE, from the side of its ssid."""
+class IoProxy:
+    """A running I/O proxy with the address 127.0.0.NODE, from the side of its ssid."""
 
     def __init__(self, node: int, *wrapper: str) -> None:
         for name in ("/run/ssi/objects", "/root", "/dev/shm", "/devfs"):
@@ -148,7 +148,7 @@ class Porter:
         self._start()
 
     def replace(self) -> None:
-        """Kill the porter, and start the next one."""
+        """Kill the I/O proxy, and start the next one."""
         self._process.kill()
         self._process.wait()
         self._start()
@@ -176,7 +176,7 @@ class Porter:
     def receive(self) -> bytes:
         """Return the next packet."""
         packet, fds, _, _ = socket.recv_fds(self.socket, MAX_PACKET, 1)
-        assert packet, "the porter has closed the connection"
+        assert packet, "the I/O proxy has closed the connection"
         self.fds += fds
         return packet
 
@@ -205,11 +205,11 @@ class Porter:
         return self.expect(Type.ANSWER, self.begin(kind, operation, fds, **fields))
 
     def ping(self, **fields: Any) -> None:
-        """Wait until the porter has handled all earlier frames."""
+        """Wait until the I/O proxy has handled all earlier frames."""
         self.call(ObjectKind.PROCESS, ObjectOperation.CLOSE, **fields)
 
     def open_channel(self) -> socket.socket:
-        """Give the porter a channel of /dev/ssi; return the kernel's side."""
+        """Give the I/O proxy a channel of /dev/ssi; return the kernel's side."""
         kernel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self.send(Frame(Type.CHANNEL), [theirs.fileno()])
         theirs.close()

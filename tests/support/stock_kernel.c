@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Wrappers (ld --wrap) for the calls of a porter that a stock kernel refuses in a user namespace,
+ * Wrappers (ld --wrap) for the calls of an I/O proxy that a stock kernel refuses in a user namespace,
  * and for a kill at a known point.
  */
 #define _GNU_SOURCE
@@ -37,7 +37,7 @@ int __wrap_ioctl(int fd, unsigned long request, void *argument)
 	return request == SSI_MQ_SHARE ? 0 : __real_ioctl(fd, request, argument);
 }
 
-/* The file /kill makes one porter die after its next message. */
+/* The file /kill makes one I/O proxy die after its next message. */
 long __wrap_syscall(long number, long a, long b, long c, long d, long e, long f)
 {
 	const long result = __real_syscall(number, a, b, c, d, e, f);

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two real porters under ASan and UBSan; the test plays ssid and the kernel's channel.
+"""Two real I/O proxies under ASan and UBSan; the test plays ssid and the kernel's channel.
 
 Node 1 is the home of the objects, and shares the test's IPC namespace. Node 2 calls.
 """
 
-# ruff: noqa: PT019 - the porters are no fixtures
+# ruff: noqa: PT019 - the I/O proxies are no fixtures
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from ssi.node.ioproxy.frames import (
     Type,
 )
 from support import ioproxies, sandbox
-from support.ioproxies import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
+from support.ioproxies import QUEUE, IoProxy, pack_caller, pack_fuse, pack_io, pack_name
 
 CREATE, NOWAIT, GETVAL, UNDO = 0o1600, 0o4000, 12, 0x1000
 DATA = random.Random(1).randbytes(100_000)
@@ -40,22 +40,22 @@ GHOST = 1 << 20
 
 @pytest.fixture(scope="module")
 def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return ioproxies.compile_porter(tmp_path_factory.mktemp("porter"))
+    return ioproxies.compile_ioproxy(tmp_path_factory.mktemp("porter"))
 
 
-def confined(scenario: Callable[[Porter, Porter], None]) -> Callable[[Path], None]:
-    """Make a test that runs the scenario in a sandbox, and checks that both porters survive."""
+def confined(scenario: Callable[[IoProxy, IoProxy], None]) -> Callable[[Path], None]:
+    """Make a test that runs the scenario in a sandbox, and checks that both I/O proxies survive."""
 
     def run() -> None:
-        nodes = Porter(1), Porter(2, "unshare", "--ipc")
+        nodes = IoProxy(1), IoProxy(2, "unshare", "--ipc")
         scenario(*nodes)
-        for porter in nodes:
-            porter.ping()
+        for ioproxy in nodes:
+            ioproxy.ping()
 
     return lambda program: sandbox.run_confined(program, run)
 
 
-def add_ghost(home: Porter, fd: int) -> int:
+def add_ghost(home: IoProxy, fd: int) -> int:
     """Move a descriptor to a ghost; return its end."""
     home.call(
         ObjectKind.FILE,
@@ -67,14 +67,14 @@ def add_ghost(home: Porter, fd: int) -> int:
     return GHOST | fd
 
 
-def add_relay(porter: Porter, far: int, handle: int = 0) -> tuple[int, socket.socket]:
+def add_relay(ioproxy: IoProxy, far: int, handle: int = 0) -> tuple[int, socket.socket]:
     """Start a relay that has read ahead; return its number and the process's socket."""
     Path("/state").write_bytes(ioproxies.pack_relay(incoming=b"ahead "))
-    end = porter.call(
+    end = ioproxy.call(
         ObjectKind.RELAY, ObjectOperation.OPEN, [far], result=handle, data=b"/state"
     ).result
-    porter.call(ObjectKind.RELAY, ObjectOperation.CONTINUE, end=end)
-    return end, porter.take_socket()
+    ioproxy.call(ObjectKind.RELAY, ObjectOperation.CONTINUE, end=end)
+    return end, ioproxy.take_socket()
 
 
 def pack_snapshot(number: int, name: bytes = b"") -> bytes:
@@ -94,14 +94,14 @@ def exchange(one: socket.socket, other: socket.socket, ahead: bytes = b"") -> No
         assert read_all(receiver) == expected
 
 
-def call_ipc(far: Porter, operation: int, end: int, data: bytes = b"", **fields: int) -> Frame:
+def call_ipc(far: IoProxy, operation: int, end: int, data: bytes = b"", **fields: int) -> Frame:
     return far.call(
         ObjectKind.IPC, operation, owner=1, end=end, data=pack_caller() + data, **fields
     )
 
 
 @confined
-def test_the_sandbox_has_nothing_of_the_host(*_: Porter) -> None:
+def test_the_sandbox_has_nothing_of_the_host(*_: IoProxy) -> None:
     assert socket.if_nameindex()[0] == (1, "lo")
     assert len(list(Path("/proc").glob("[0-9]*"))) == 3
     assert not {"etc", "home", "sys", "tmp"} & {path.name for path in Path("/").iterdir()}
@@ -122,7 +122,7 @@ def test_a_report_of_a_sanitizer_fails_the_test(tmp_path: Path, fault: str, repo
 
 
 @confined
-def test_a_large_write_to_a_pipe_waits_for_the_reader(home: Porter, far: Porter) -> None:
+def test_a_large_write_to_a_pipe_waits_for_the_reader(home: IoProxy, far: IoProxy) -> None:
     reader, writer = os.pipe()
     end = add_ghost(home, writer)
     writing = far.begin(ObjectKind.FILE, ObjectOperation.WRITE, owner=1, end=end, data=DATA)
@@ -135,7 +135,7 @@ def test_a_large_write_to_a_pipe_waits_for_the_reader(home: Porter, far: Porter)
 
 
 @confined
-def test_a_read_can_be_cancelled_and_fails_with_its_home(home: Porter, far: Porter) -> None:
+def test_a_read_can_be_cancelled_and_fails_with_its_home(home: IoProxy, far: IoProxy) -> None:
     end = add_ghost(home, os.pipe()[0])
     first, second = (
         far.begin(ObjectKind.FILE, ObjectOperation.READ, owner=1, end=end, value=9) for _ in "12"
@@ -148,8 +148,8 @@ def test_a_read_can_be_cancelled_and_fails_with_its_home(home: Porter, far: Port
 
 
 @confined
-def test_the_next_porter_gives_no_end_an_earlier_number(home: Porter, _far: Porter) -> None:
-    """Another node may still use a number of the killed porter, and must not reach another file."""
+def test_the_next_ioproxy_gives_no_end_an_earlier_number(home: IoProxy, _far: IoProxy) -> None:
+    """Another node may still use a killed I/O proxy's number, and must not reach another file."""
 
     def open_fifo() -> int:
         return home.call(
@@ -163,7 +163,7 @@ def test_the_next_porter_gives_no_end_an_earlier_number(home: Porter, _far: Port
 
 
 @confined
-def test_a_holder_serves_a_file(home: Porter, far: Porter) -> None:
+def test_a_holder_serves_a_file(home: IoProxy, far: IoProxy) -> None:
     end = add_ghost(home, os.open("/file", os.O_RDWR | os.O_CREAT))
     assert (
         far.call(ObjectKind.FILE, ObjectOperation.WRITE, owner=1, end=end, data=b"one two").result
@@ -174,7 +174,7 @@ def test_a_holder_serves_a_file(home: Porter, far: Porter) -> None:
 
 
 @confined
-def test_the_kernel_reads_a_foreign_fifo(home: Porter, far: Porter) -> None:
+def test_the_kernel_reads_a_foreign_fifo(home: IoProxy, far: IoProxy) -> None:
     os.mkfifo("/root/5")
     opening = far.begin(
         ObjectKind.FIFO, ObjectOperation.OPEN, owner=1, value=os.O_RDONLY, data=pack_name(5)
@@ -193,7 +193,7 @@ def test_the_kernel_reads_a_foreign_fifo(home: Porter, far: Porter) -> None:
 
 
 @confined
-def test_a_device_opens_only_below_dev(_home: Porter, far: Porter) -> None:
+def test_a_device_opens_only_below_dev(_home: IoProxy, far: IoProxy) -> None:
     def open_device(path: bytes) -> int:
         data = pack_caller(sandbox.USER) + path
         return far.call(
@@ -211,7 +211,7 @@ def test_a_device_opens_only_below_dev(_home: Porter, far: Porter) -> None:
 
 
 @confined
-def test_a_relay_carries_a_stream_across_a_freeze(home: Porter, far: Porter) -> None:
+def test_a_relay_carries_a_stream_across_a_freeze(home: IoProxy, far: IoProxy) -> None:
     peer, theirs = socket.socketpair()
     handle = add_ghost(home, theirs.detach())
     far.send(Frame(Type.ROUTE, id=GHOST, owner=1, end=GHOST))
@@ -226,7 +226,7 @@ def test_a_relay_carries_a_stream_across_a_freeze(home: Porter, far: Porter) -> 
 
 
 @confined
-def test_a_relay_carries_a_stream_within_one_node(home: Porter, _far: Porter) -> None:
+def test_a_relay_carries_a_stream_within_one_node(home: IoProxy, _far: IoProxy) -> None:
     peer, theirs = socket.socketpair()
     end, process = add_relay(home, theirs.fileno())
     exchange(process, peer, b"ahead ")
@@ -234,7 +234,7 @@ def test_a_relay_carries_a_stream_within_one_node(home: Porter, _far: Porter) ->
 
 
 @confined
-def test_a_link_carries_a_connection_to_a_named_socket(home: Porter, far: Porter) -> None:
+def test_a_link_carries_a_connection_to_a_named_socket(home: IoProxy, far: IoProxy) -> None:
     server = socket.create_server("/root/6", family=socket.AF_UNIX)
     link, lines = ioproxies.pack_link(socket.SOCK_STREAM, 9), socket.socketpair()
     connect, listen = link + pack_name(6) + bytes(116), link + struct.pack("II", os.getpid(), 0)
@@ -253,7 +253,7 @@ def test_a_link_carries_a_connection_to_a_named_socket(home: Porter, far: Porter
 
 
 @confined
-def test_a_system_v_queue_blocks_checks_rights_and_is_removed(home: Porter, far: Porter) -> None:
+def test_a_system_v_queue_blocks_checks_rights_and_is_removed(home: IoProxy, far: IoProxy) -> None:
     end = QUEUE | call_ipc(far, ObjectOperation.GET, QUEUE | 77, value=CREATE).result
     message = struct.pack("q", 3) + b"text"
     waiting = far.begin(
@@ -276,7 +276,7 @@ def test_a_system_v_queue_blocks_checks_rights_and_is_removed(home: Porter, far:
 
 
 @confined
-def test_an_heir_restores_a_system_v_queue(_home: Porter, far: Porter) -> None:
+def test_an_heir_restores_a_system_v_queue(_home: IoProxy, far: IoProxy) -> None:
     end = QUEUE | call_ipc(far, ObjectOperation.GET, QUEUE | 77, value=CREATE).result
     message = struct.pack("q", 3) + b"text"
     call_ipc(far, ioproxies.MSGSND, end, message)
@@ -288,8 +288,8 @@ def test_an_heir_restores_a_system_v_queue(_home: Porter, far: Porter) -> None:
     assert answer.data == message
 
 
-def restore_with_a_kill(heir: Porter, kind: ObjectKind, snapshot: bytes) -> None:
-    """Kill the porter after the first message, and repeat the call to the next two porters."""
+def restore_with_a_kill(heir: IoProxy, kind: ObjectKind, snapshot: bytes) -> None:
+    """Kill the I/O proxy after the first message, and repeat the call to the next two."""
     Path("/kill").touch()
     heir.begin(kind, ObjectOperation.RESTORE, value=1, data=snapshot)
     assert heir.socket.recv(1) == b""
@@ -299,7 +299,9 @@ def restore_with_a_kill(heir: Porter, kind: ObjectKind, snapshot: bytes) -> None
 
 
 @confined
-def test_a_system_v_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _far: Porter) -> None:
+def test_a_system_v_queue_is_whole_after_a_kill_in_its_restore(
+    home: IoProxy, _far: IoProxy
+) -> None:
     about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 3, 16384, 0)
     messages = b"".join(struct.pack("qII", 1, 1, 0) + text for text in (b"a", b"b", b"c"))
     restore_with_a_kill(home, ObjectKind.IPC, pack_snapshot(QUEUE | 9) + about + messages)
@@ -309,7 +311,7 @@ def test_a_system_v_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _fa
 
 
 @confined
-def test_a_posix_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _far: Porter) -> None:
+def test_a_posix_queue_is_whole_after_a_kill_in_its_restore(home: IoProxy, _far: IoProxy) -> None:
     about = struct.pack("8I", 0o600, 0, 0, 5, 64, 3, 0, 0)
     messages = b"".join(struct.pack("II", 0, 1) + text for text in (b"a", b"b", b"c"))
     restore_with_a_kill(home, ObjectKind.QUEUE, pack_snapshot(9, b"q") + about + messages)
@@ -318,7 +320,7 @@ def test_a_posix_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _far: 
 
 
 @confined
-def test_a_system_v_queue_that_cannot_be_filled_is_removed(home: Porter, far: Porter) -> None:
+def test_a_system_v_queue_that_cannot_be_filled_is_removed(home: IoProxy, far: IoProxy) -> None:
     about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 2, 16384, 0)
     data = pack_snapshot(QUEUE | 9) + about + struct.pack("qII", 1, 0, 0)
     assert home.call(ObjectKind.IPC, ObjectOperation.RESTORE, data=data).result == -errno.EIO
@@ -326,7 +328,7 @@ def test_a_system_v_queue_that_cannot_be_filled_is_removed(home: Porter, far: Po
 
 
 @confined
-def test_the_next_porter_of_an_heir_makes_later_snapshots(_home: Porter, far: Porter) -> None:
+def test_the_next_ioproxy_of_an_heir_makes_later_snapshots(_home: IoProxy, far: IoProxy) -> None:
     """A node that has run for longer has higher versions, which its heir takes over."""
     end = QUEUE | call_ipc(far, ObjectOperation.GET, QUEUE | 77, value=CREATE).result
     message, inherited = struct.pack("q", 3) + b"text", 1 << 62
@@ -348,7 +350,7 @@ def test_the_next_porter_of_an_heir_makes_later_snapshots(_home: Porter, far: Po
 
 
 @confined
-def test_the_end_of_a_process_undoes_its_semop(_home: Porter, far: Porter) -> None:
+def test_the_end_of_a_process_undoes_its_semop(_home: IoProxy, far: IoProxy) -> None:
     end = call_ipc(far, ObjectOperation.GET, 78, value=CREATE, result=1).result
     assert call_ipc(far, ioproxies.SEMOP, end, struct.pack("Hhh", 0, 2, UNDO)).result == 0
     assert call_ipc(far, ObjectOperation.CONTROL, end, value=GETVAL).result == 2
@@ -360,7 +362,7 @@ def test_the_end_of_a_process_undoes_its_semop(_home: Porter, far: Porter) -> No
 
 
 @confined
-def test_a_posix_queue_notifies_and_sorts_by_priority(_home: Porter, far: Porter) -> None:
+def test_a_posix_queue_notifies_and_sorts_by_priority(_home: IoProxy, far: IoProxy) -> None:
     def call(operation: int, **fields: object) -> Frame:
         return far.call(ObjectKind.QUEUE, operation, owner=1, **fields)
 
@@ -377,7 +379,7 @@ def test_a_posix_queue_notifies_and_sorts_by_priority(_home: Porter, far: Porter
 
 
 @confined
-def test_a_repeated_call_runs_once(home: Porter, _far: Porter) -> None:
+def test_a_repeated_call_runs_once(home: IoProxy, _far: IoProxy) -> None:
     reader, writer = os.pipe()
     call = Frame(
         Type.CALL, ObjectKind.FILE, ObjectOperation.WRITE, end=add_ghost(home, writer), data=b"once"
@@ -389,11 +391,11 @@ def test_a_repeated_call_runs_once(home: Porter, _far: Porter) -> None:
     assert os.read(reader, 99) == b"once"
 
 
-# -- frames that once broke a porter -----------------------------------------------------------
+# -- frames that once broke an I/O proxy -----------------------------------------------------------
 
 
 @confined
-def test_a_freeze_can_be_cancelled(home: Porter, far: Porter) -> None:
+def test_a_freeze_can_be_cancelled(home: IoProxy, far: IoProxy) -> None:
     far.set_peers(1, 2, 3)  # node 3 never answers
     far.send(Frame(Type.ROUTE, id=GHOST, owner=3, end=GHOST))
     end, process = add_relay(far, os.pipe()[0], GHOST)
@@ -408,7 +410,7 @@ def test_a_freeze_can_be_cancelled(home: Porter, far: Porter) -> None:
 
 
 @confined
-def test_a_peer_may_close_the_far_end_of_a_relay(home: Porter, far: Porter) -> None:
+def test_a_peer_may_close_the_far_end_of_a_relay(home: IoProxy, far: IoProxy) -> None:
     _peer, theirs = socket.socketpair()
     end, _process = add_relay(home, theirs.fileno())
     assert far.call(ObjectKind.FILE, ObjectOperation.CLOSE, owner=1, end=end - 1).result == 0
@@ -416,7 +418,7 @@ def test_a_peer_may_close_the_far_end_of_a_relay(home: Porter, far: Porter) -> N
 
 
 @confined
-def test_progress_beyond_the_end_of_a_write_is_ignored(_home: Porter, far: Porter) -> None:
+def test_progress_beyond_the_end_of_a_write_is_ignored(_home: IoProxy, far: IoProxy) -> None:
     listener = socket.create_server(("127.0.0.3", ioproxies.PORT))
     far.set_peers(1, 2, 3)
     far.send(Frame(Type.ROUTE, id=GHOST, owner=3, end=GHOST))
@@ -434,7 +436,7 @@ def test_progress_beyond_the_end_of_a_write_is_ignored(_home: Porter, far: Porte
 
 
 @confined
-def test_a_request_shorter_than_its_fields_say_is_refused(_home: Porter, far: Porter) -> None:
+def test_a_request_shorter_than_its_fields_say_is_refused(_home: IoProxy, far: IoProxy) -> None:
     kernel = far.open_channel()
     for request in (
         pack_fuse(ioproxies.FUSE_WRITE, 2, pack_io(0, 1 << 20)[:20]),
@@ -447,14 +449,14 @@ def test_a_request_shorter_than_its_fields_say_is_refused(_home: Porter, far: Po
 
 
 @confined
-def test_a_snapshot_with_too_many_messages_is_refused(home: Porter, _far: Porter) -> None:
+def test_a_snapshot_with_too_many_messages_is_refused(home: IoProxy, _far: IoProxy) -> None:
     about = struct.pack("8I", 0o600, 0, 0, 1, 64, 2, 0, 0)
     data = pack_snapshot(9) + about + struct.pack("II", 1, 0) * 2
     assert home.call(ObjectKind.QUEUE, ObjectOperation.RESTORE, data=data).result == -errno.EIO
 
 
 @confined
-def test_huge_values_of_a_snapshot_are_limited(home: Porter, far: Porter) -> None:
+def test_huge_values_of_a_snapshot_are_limited(home: IoProxy, far: IoProxy) -> None:
     about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 1, 0, 0)
     data = pack_snapshot(9) + about + struct.pack("ii", 2**31 - 1, 1)
     assert home.call(ObjectKind.IPC, ObjectOperation.RESTORE, data=data).result == 79
@@ -462,7 +464,7 @@ def test_huge_values_of_a_snapshot_are_limited(home: Porter, far: Porter) -> Non
 
 
 @confined
-def test_an_oversized_answer_in_a_snapshot_is_dropped(*_: Porter) -> None:
+def test_an_oversized_answer_in_a_snapshot_is_dropped(*_: IoProxy) -> None:
     about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 0, 16384, 0)
     answer = struct.pack("IIQQqII", 2, 260_000, 5, 0, 0, 0, ObjectOperation.CLOSE) + bytes(260_000)
     snapshot = pack_snapshot(QUEUE | 9) + about + answer
@@ -482,8 +484,8 @@ def test_an_oversized_answer_in_a_snapshot_is_dropped(*_: Porter) -> None:
 def test_an_impossible_result_becomes_eio(program: Path) -> None:
     def run() -> None:
         with socket.create_server(("127.0.0.2", ioproxies.PORT)) as listener:
-            porter = Porter(1)
-            number = porter.begin(ObjectKind.PROCESS, ObjectOperation.CLOSE, owner=2)
+            ioproxy = IoProxy(1)
+            number = ioproxy.begin(ObjectKind.PROCESS, ObjectOperation.CLOSE, owner=2)
             line, _ = listener.accept()
         while (call := ioproxies.receive_frame(line))[4] != Type.CALL:
             pass
@@ -491,13 +493,15 @@ def test_an_impossible_result_becomes_eio(program: Path) -> None:
         line.sendall(
             Frame(Type.ANSWER, sent.kind, sent.operation, id=sent.id, result=-(1 << 63)).pack()
         )
-        assert porter.expect(Type.ANSWER, number).result == -errno.EIO
+        assert ioproxy.expect(Type.ANSWER, number).result == -errno.EIO
 
     sandbox.run_confined(program, run)
 
 
 @confined
-def test_a_privileged_program_in_a_ghosts_place_keeps_its_files(home: Porter, far: Porter) -> None:
+def test_a_privileged_program_in_a_ghosts_place_keeps_its_files(
+    home: IoProxy, far: IoProxy
+) -> None:
     """A change of the user makes a process non-dumpable, as a set-user-ID program is."""
     script = f"import os; os.setuid({sandbox.USER}); os.write(1, b'.'); os.read(0, 1)"
     with subprocess.Popen(["/usr/bin/python3", "-Sc", script], stdin=-1, stdout=-1) as ghost:
@@ -508,7 +512,7 @@ def test_a_privileged_program_in_a_ghosts_place_keeps_its_files(home: Porter, fa
 
 
 @confined
-def test_a_new_ghost_may_be_named_by_one_of_its_descriptors(home: Porter, far: Porter) -> None:
+def test_a_new_ghost_may_be_named_by_one_of_its_descriptors(home: IoProxy, far: IoProxy) -> None:
     end = add_ghost(home, os.pipe()[1])
     assert far.call(ObjectKind.FILE, ObjectOperation.WRITE, owner=1, end=end, data=b"x").result == 1
     others = struct.pack("I", 99)

@@ -20,7 +20,7 @@ OWN, DEAD = Home(1, "a"), Home(2, "b")
 
 
 class Surviving:
-    """The cluster, and the porter, of the node that is left: each operation is done at once."""
+    """The cluster, and the I/O proxy, of the node that is left: each operation is done at once."""
 
     node, boot = OWN.node, OWN.boot
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The messages between the daemon and its porter."""
+"""The messages between the daemon and its I/O proxy."""
 
 from __future__ import annotations
 

@@ -199,7 +199,7 @@ def test_the_filter_tells_local_from_foreign(path: Path) -> None:
 
 
 class Taker:
-    """Takes calls from the kernel, as the porter does."""
+    """Takes calls from the kernel, as the I/O proxy does."""
 
     def __init__(self) -> None:
         self.on_syscall: Callable[[bytes], None] = lambda _: None

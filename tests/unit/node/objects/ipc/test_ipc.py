@@ -135,7 +135,7 @@ OBJECT = end_of(IpcKind.QUEUE, 7)
 
 
 def put(directory: Path, version: int, owner: int = 1, number: int = OBJECT) -> None:
-    """Keep an object as the porter does."""
+    """Keep an object as the I/O proxy does."""
     data = struct.pack("=IQQII", owner, version, number, 1, 4) + b"nameand more"
     (directory / f"5-{number:016x}").write_bytes(data)
 
@@ -179,7 +179,7 @@ class FakeIoProxy:
         del self.routes[handle]
 
 
-def test_the_porter_knows_where_objects_are(both: tuple[Objects, View]) -> None:
+def test_the_ioproxy_knows_where_objects_are(both: tuple[Objects, View]) -> None:
     ipc, _ = both
     io_proxy = FakeIoProxy()
     routes = IoProxyRoutes(io_proxy)  # type: ignore[arg-type]

@@ -67,7 +67,7 @@ def test_halves_of_datagrams_are_shut_again(halves: int) -> None:
         assert not saved.flags & (RelayFlag.NEAR_ENDED | RelayFlag.OUT_SHUT)
         saved.shut(near.fileno())
         assert ask_unix(os.fstat(near.fileno()).st_ino).halves == halves
-        # Messages are the porter's.
+        # Messages are the I/O proxy's.
         with contextlib.suppress(BrokenPipeError):
             far.send(b"one")
         saved.take(near, halves)
