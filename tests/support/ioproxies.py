@@ -53,7 +53,7 @@ def pack_caller(uid: int = 0, pid: int = 7) -> bytes:
 
 
 def pack_name(number: int) -> bytes:
-    """Return struct file_name for the file /root/NUMBER (stock_kernel.c)."""
+    """Return struct ssi_file_handle for the file /root/NUMBER (stock_kernel.c)."""
     return struct.pack("3I28x", 1, 1, number)
 
 
