@@ -47,7 +47,7 @@ def destdir() -> Iterator[Path]:
     # Not pytest's own directory: the start of any other pytest closes that to other users.
     with tempfile.TemporaryDirectory(prefix="ssi-") as directory:
         Path(directory).chmod(0o755)
-        (stage := Path(directory, "stage")).mkdir(mode=0o755)
+        stage = Path(directory, "stage")
         make("install", PREFIX, DESTDIR=str(stage))
         yield stage.rename(stage.with_name("moved"))
 
