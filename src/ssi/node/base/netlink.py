@@ -24,7 +24,8 @@ _NLMSG_ERROR = 2
 _NLMSG_DONE = 3
 _NLA_F_NESTED = 0x8000
 _BUFFER_BYTES = 1 << 16
-ANSWER_S = 5.0
+ANSWER_S = 5
+_ANSWER_TIME = struct.pack("=qq", ANSWER_S, 0)
 
 
 def attribute(kind: int, data: bytes) -> bytes:
@@ -58,7 +59,8 @@ class Netlink:
         self._socket = socket.socket(
             socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol
         )
-        self._socket.settimeout(ANSWER_S)
+        # Python's own timeout would cost a poll before each call.
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _ANSWER_TIME)
         self._number = 0
 
     def __enter__(self) -> Self:

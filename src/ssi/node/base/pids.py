@@ -21,7 +21,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from ssi.common import uapi
-from ssi.node.base.idle import tick
+from ssi.node.base.idle import IDLE_MODE, tick
 from ssi.node.base.smallfiles import closing_fd, read_record, write_bytes
 
 logger = logging.getLogger(__name__)
@@ -117,7 +117,7 @@ async def maintain_range(node: int) -> None:
     wraps, before, last = FIRST.exists(), -1, 0
     while True:
         # No event reports the counter.
-        await tick(IDLE_POLL_S if wraps and last == before else POLL_S)
+        await (IDLE_MODE.wait_poll(IDLE_POLL_S) if wraps and last == before else tick(POLL_S))
         before, last = last, int(read_record(LAST))
         if last >= limit or last < first_pid(node):
             logger.info("PID allocation wraps around; the last PID was %d", last)

@@ -34,9 +34,10 @@ def set_options(connection: socket.socket, slack: int = 1) -> None:
     for level, option, value in (
         (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
         (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, slack * SILENCE_S // 4),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, slack * SILENCE_S // 4),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
+        # Idle nodes exchange their loads more often, so those connections need no probe.
+        (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, slack * SILENCE_S // 2),
+        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, slack * SILENCE_S // 10),
+        (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 5),
         (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, slack * SILENCE_S * 1000),
     ):
         connection.setsockopt(level, option, value)
