@@ -48,6 +48,22 @@ def test_a_node_that_stands_still_stays_a_member(trio: Cluster) -> None:
     trio.run(3, "rm", "/root/journal")
 
 
+COUNTS_WAKEUPS = """
+tokens() { corosync-cmapctl -m stats -g stats.srp.orf_token_rx | sed 's/.* //'; }
+sleeps() { sed -n 's/^voluntary_ctxt_switches://p' /proc/$(pidof corosync)/status; }
+first=$(tokens) before=$(sleeps)
+sleep 4
+echo $(($(sleeps) - before)) $(($(tokens) - first))
+"""
+
+
+def test_little_but_the_token_wakes_an_idle_corosync(trio: Cluster) -> None:
+    trio.wait_for_services()
+    wakeups, tokens = map(int, run_in_ramdisk(trio, 2, COUNTS_WAKEUPS).out.split())
+    # A timer may expire before each token that a busy host delays.
+    assert wakeups <= 2 * tokens + 8
+
+
 # Repeats a leave, and node 1's join, until node 4's corosync has sent some joins.
 REPEATS_JOINS = """
 import select, socket, struct, sys
