@@ -9,7 +9,6 @@ from typing import Literal, NamedTuple
 from bench.methods import METHODS, Method
 from bench.rows import Row
 
-IDLE_PERCENT = 0.3
 MONITOR_PERCENT = 2.0
 SWITCH_RATIO = 0.8
 PAUSE_RATIO = 1.3
@@ -103,7 +102,7 @@ _BENCHES = [
     Bench(
         "idle",
         [
-            Goal("CPU use of an idle node", most=IDLE_PERCENT, of="ours"),
+            Goal("CPU use of an idle node", most=0.3, of="ours"),
             Goal(_WATCHED.format("ssi top"), most=MONITOR_PERCENT, of="difference"),
             Goal(_WATCHED.format("ssi web"), most=MONITOR_PERCENT, of="difference"),
         ],

@@ -14,13 +14,15 @@ import socket
 import statistics
 import struct
 import subprocess
+import tempfile
 import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from bench.goals import IDLE_PERCENT, MONITOR_PERCENT
+from bench.bare import booting, make_ramdisk
+from bench.goals import MONITOR_PERCENT
 from bench.rows import count_rounds, fail_goal, is_for_table, report
-from bench.setting import place_of, running
+from bench.setting import find_images, place_of, running
 from ssi.host.uml.process import group_members
 from support.clusters import Cluster
 from support.monitors import Display, browsing, serving_web
@@ -122,14 +124,25 @@ def measure(
     ]
 
 
-def report_cpu(cluster: Cluster, seconds: float) -> None:
+@contextlib.contextmanager
+def beside_bare(cluster: Cluster) -> Iterator[int]:
+    """Run the bare kernel; yields its process group."""
+    images = find_images()
+    with tempfile.TemporaryDirectory(dir=place_of(cluster).state) as text:
+        directory = Path(text)
+        with booting(images, make_ramdisk(images, directory), directory) as bare:
+            yield bare.group
+
+
+def report_cpu(cluster: Cluster, bare: int, seconds: float) -> None:
     """Report the CPU time of the nodes themselves, without the supervisor and the switch."""
-    groups = [group_members(node["pid"]) for node in cluster.status().values()]
+    nodes = (node["pid"] for node in cluster.status().values())
+    groups = [group_members(group) for group in (bare, *nodes)]
     before = [read_cpu_s(pids) for pids in groups]
     time.sleep(seconds)  # the measured interval
     used = [read_cpu_s(pids) - then for pids, then in zip(groups, before, strict=True)]
-    shares = [100 * one / seconds for one in used]
-    report("CPU use of an idle node", "%", shares, "the goal", [IDLE_PERCENT] * len(shares))
+    alone, *shares = (100 * one / seconds for one in used)
+    report("CPU use of an idle node", "%", shares, "a bare kernel", [alone] * len(shares))
 
 
 def report_memory(cluster: Cluster) -> None:
@@ -153,9 +166,10 @@ def main() -> None:
     with running(args.nodes, "-m", str(NODE_MIB)) as cluster:
         measure(cluster, [], [], args.seconds)  # the nodes come to rest
         if not is_for_table():
-            report_memory(cluster)
-        time.sleep(2 * args.seconds)  # CRIU's probe of the kernel ends, and the nodes rest
-        report_cpu(cluster, 5 * args.seconds)
+            report_memory(cluster)  # the bare kernel would share some pages
+        with beside_bare(cluster) as bare:
+            time.sleep(2 * args.seconds)  # CRIU's probe of the kernel ends, and the nodes rest
+            report_cpu(cluster, bare, 6 * args.seconds)
         for _ in count_rounds(args.rounds):
             for name, watching in {
                 "ssi events": by_events(cluster),

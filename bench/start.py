@@ -9,36 +9,24 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import contextlib
-import os
-import shutil
-import signal
-import socket
-import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from bench.bare import DEADLINE_S, PROMPT, booting, make_ramdisk
 from bench.rows import count_rounds, is_for_table, report, say
 from bench.setting import NO_WINDOWS, find_images, place_of, running
-from ssi.host.build.cpio import make_file, write_archive
 from ssi.host.cluster.client.asking import connect
 from ssi.host.cluster.client.attach import ConsoleSession
 from ssi.host.cluster.spec import ClusterPlace
-from ssi.host.disk import copy_disk, make_blank
+from ssi.host.disk import copy_disk
 from ssi.host.racing import race
 from ssi.host.uml.activity import read_activity
-from ssi.host.uml.cmdline import DELAY_LOOP, KernelSpec, kernel_argv
-from ssi.host.uml.process import group_members
 from support.clusters import Cluster, Images
 
-PROMPT = b"login:"
-MOUNTED = b"bare-boot: mounted"
-DEADLINE_S = 120
-MEMORY_MIB = 160  # as `ssi start` gives a node
 ROWS = ("until the root file system is mounted", "until the login prompts", "CPU time of a node")
 
 
@@ -86,79 +74,10 @@ def start_cluster(cluster: Cluster, count: int) -> Start:
     return Start(up, login, cpu / count)
 
 
-# ---- the bare kernel ----
-
-
-def make_ramdisk(images: Images, directory: Path) -> Path:
-    """Return the nodes' ramdisk with bare-boot added; the kernel takes archives in a row."""
-    ramdisk = directory / "ramdisk"
-    shutil.copyfile(images.ramdisk, ramdisk)
-    script = Path(__file__).with_name("bare-boot")
-    with ramdisk.open("ab") as file:
-        file.write(bytes(-file.tell() % 4))
-        write_archive([make_file("sbin/bare-boot", script.read_bytes, executable=True)], file)
-    return ramdisk
-
-
-@contextlib.contextmanager
-def _bare_kernel(
-    images: Images, ramdisk: Path, directory: Path
-) -> Iterator[tuple[socket.socket, int]]:
-    """Run the kernel; yields its console and its process group."""
-    ours, theirs = socket.socketpair()
-    kernel = KernelSpec(
-        kernel=images.kernel,
-        memory_mib=MEMORY_MIB,
-        umid="bare",
-        uml_dir=directory,
-        boot=[
-            f"initrd={ramdisk}",
-            "rdinit=/sbin/bare-boot",
-            f"ubd0={directory / 'root.img'}",
-            f"ubd1={directory / 'swap'}",
-        ],
-        console=f"fd:{theirs.fileno()}",
-        extra=[DELAY_LOOP],
-    )
-    argv = kernel_argv(kernel)
-    with ours, (directory / "log").open("wb") as log:
-        process = subprocess.Popen(
-            argv,
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            pass_fds=(theirs.fileno(),),
-            start_new_session=True,
-        )
-        theirs.close()
-        try:
-            yield ours, process.pid
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-            while group_members(process.pid):
-                time.sleep(0.01)  # poll: the processes are not the bench's children
-
-
 def start_bare(images: Images, ramdisk: Path, directory: Path) -> Start:
-    """Boot the bare kernel on a fresh copy of the root, time it, end it."""
-    copy_disk(images.root, directory / "root.img")
-    make_blank(directory / "swap", 64 << 20)
-    with (directory / "root.img").open("rb") as copy:
-        os.fsync(copy.fileno())  # or the copy would be written while the kernel boots
-    said, mounted = b"", 0.0
-    begin = time.monotonic()
-    with _bare_kernel(images, ramdisk, directory) as (console, group):
-        console.settimeout(DEADLINE_S)
-        while PROMPT not in said:
-            data = console.recv(4096)
-            if not data:
-                raise SystemExit(f"the bare kernel has ended: {said.decode(errors='replace')}")
-            said += data
-            if MOUNTED in said and not mounted:
-                mounted = time.monotonic() - begin
-        return Start(mounted, time.monotonic() - begin, read_activity(group).cpu_s)
+    """Time the boot of the bare kernel."""
+    with booting(images, ramdisk, directory) as bare:
+        return Start(bare.mounted_s, bare.login_s, read_activity(bare.group).cpu_s)
 
 
 # ---- report ----
