@@ -24,7 +24,7 @@ def running(node, function, *arguments):
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
         assert child.stdout.readline()
         yield child
-    assert child.returncode == 0
+    assert child.returncode == 0, (function, child.returncode)
 
 
 def await_end():
@@ -87,6 +87,7 @@ def wait_until_alarm(semaphores):
     signal.setitimer(signal.ITIMER_REAL, 1, 1)
     assert LIBC.semop(int(semaphores), struct.pack("Hhh", 0, -1, 0), 1) < 0
     assert ctypes.get_errno() == errno.EINTR
+    signal.setitimer(signal.ITIMER_REAL, 0)  # Python drops the handler before it exits
     await_end()
 
 
