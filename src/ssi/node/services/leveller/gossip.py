@@ -17,6 +17,9 @@ from ssi.node.services.leveller.choice import Load
 LISTENERS = 2
 """A node tells this many other nodes in each round."""
 
+IDLE_LISTENERS = 1
+"""Enough in idle mode, because an idle listener answers with the loads that it knows."""
+
 NEIGHBOURS = 10
 """A node chooses its listeners among this many nodes."""
 
@@ -87,7 +90,7 @@ class Gossip:
             if one.node != self._node:
                 self.put(one.node, one.load, now_s - max(0.0, one.age_s), rests=one.rests)
 
-    def choose_listeners(self, members: Collection[int]) -> list[int]:
+    def choose_listeners(self, members: Collection[int], *, is_idle: bool = False) -> list[int]:
         """Return the nodes to tell in this round.
 
         Each listener costs a connection, so a node uses only the few with the lowest pair hashes.
@@ -97,7 +100,8 @@ class Gossip:
         if others != self._others:
             self._others = others
             self._neighbours = heapq.nsmallest(NEIGHBOURS, others, key=self._hash_pair)
-        return random.sample(self._neighbours, min(LISTENERS, len(others)))
+        count = IDLE_LISTENERS if is_idle else LISTENERS
+        return random.sample(self._neighbours, min(count, len(others)))
 
     def _hash_pair(self, other: int) -> bytes:
         # Both nodes get the same hash, so that each node also hears from about as many.

@@ -139,7 +139,7 @@ class Loads:
             if rested and rests and not IDLE_MODE and turn % SLOWER:
                 continue
             request = SpreadLoads(self._render())
-            listeners = self._gossip.choose_listeners(self.members)
+            listeners = self._gossip.choose_listeners(self.members, is_idle=bool(IDLE_MODE))
             await asyncio.gather(*(self._send(node, request) for node in listeners))
 
     async def _send(self, node: int, request: SpreadLoads) -> None:

@@ -10,6 +10,7 @@ import pytest
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message
+from ssi.node.base.idle import SLOWER
 from ssi.node.services.leveller.choice import Load
 from ssi.node.services.leveller.gossip import WINDOW, Gossip, Rumor, limit_age
 
@@ -62,6 +63,21 @@ def test_news_come_round_before_they_are_too_old(count: int) -> None:
     late = known[len(known) // 2 :]
     assert sum(late) / len(late) > 0.97 * count
     assert limit_age(count) < 15
+
+
+@pytest.mark.parametrize("count", [3, 15, 60])
+def test_idle_nodes_know_each_other_from_the_answers(count: int) -> None:
+    random.seed(count)
+    members = range(1, count + 1)
+    nodes = {node: Gossip(node) for node in members}
+    for now_s in range(0, 30 * SLOWER, SLOWER):
+        for node, gossip in nodes.items():
+            (other,) = gossip.choose_listeners(members, is_idle=True)
+            for sender, receiver in (node, other), (other, node):
+                nodes[sender].put(sender, load(0), now_s, rests=True)
+                nodes[receiver].merge(nodes[sender].render(members, now_s), now_s)
+    known = [len(gossip.list_fresh(members, now_s)) for gossip in nodes.values()]
+    assert sum(known) / count > 0.97 * count
 
 
 def test_refuses_what_is_no_node() -> None:
