@@ -57,8 +57,8 @@ def test_overlay_is_the_same_each_time(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 def test_another_suite_needs_none_of_the_clusters_packages(tmp_path: Path) -> None:
-    assert "criu" in read_recipe(None).packages("trixie", ())
-    assert "criu" not in read_recipe(None).packages("bookworm", ())
+    assert "corosync" in read_recipe(None).packages("trixie", ())
+    assert "corosync" not in read_recipe(None).packages("bookworm", ())
     (tmp_path / "recipe.toml").write_text("cluster = ['x']\nleast = ['criu 4.1']\n")
     assert read_recipe(tmp_path).packages("any", ()) == ["x"]
 
