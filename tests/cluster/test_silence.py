@@ -108,6 +108,34 @@ def test_a_node_joins_while_the_others_give_up_a_dead_node(trio: Cluster) -> Non
         assert run_in_ramdisk(trio, node, timeouts).out.split()[-1] == "0"
 
 
+# Sends node 2 the joins of a larger ring that has lost a node, until node 2 multicasts its own.
+JOINS_OF_MANY = """
+import select, socket, struct, sys, time
+joins = socket.socket(type=socket.SOCK_DGRAM)
+joins.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+joins.bind((sys.argv[1], 905))
+others = range(10, 30)
+join = struct.pack("<HBBxIIIIIQ21I", 0xC070, 3, 3, 10, 0, 10, 20, 1, 0, *others, 29)
+end, is_heard = time.monotonic() + 5, False
+while not is_heard and time.monotonic() < end:
+    joins.sendto(join, ("192.168.50.2", 905))
+    if select.select([joins], [], [], 0.01)[0]:
+        packet, (sender, _) = joins.recvfrom(2000)
+        is_heard = sender == "192.168.50.2" and packet[3] == 3
+for node, leave in enumerate(sys.argv[2:], 1):
+    joins.sendto(bytes.fromhex(leave), (f"192.168.50.{node}", 905))
+print(is_heard)
+"""
+
+
+def test_a_node_that_disagrees_with_a_large_ring_tells_all(trio: Cluster) -> None:
+    """A node that answered only the lowest node would count as silent, and not wake its ssid."""
+    leaves = [totem.render_leave(node, 0, range(10, 30)).hex() for node in (1, 2, 3)]
+    assert trio.run(1, "python3", "-c", JOINS_OF_MANY, MULTICAST, *leaves) == "True\n"
+    trio.run(2, "sh", "-c", WRITE)
+    assert sorted(trio.status()) == [1, 2, 3]
+
+
 # Each datagram goes to all these sockets, so the receiver is slower than the sender.
 RECEIVES = """
 import os, socket, subprocess, sys

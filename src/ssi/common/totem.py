@@ -21,7 +21,7 @@ TOKEN_EACH_MS = 250
 JOIN_PAUSE_US = 500
 """corosync repeats a join after this time multiplied by the square of the number of nodes."""
 GATHER_SOCKET = "/run/ssi/joins.sock"
-"""Gets a datagram for each join that a node's corosync sends, or omits because of that pause."""
+"""Gets a datagram for each join that a node's corosync multicasts, or omits during a pause."""
 
 _JOIN = struct.Struct("<4sxIIIIIQ")
 """The kind; sender and receiver of the packet; sender, two list lengths and ring of the join."""

@@ -55,7 +55,7 @@ totem {{
  # Up to so many ms before each join message: eight nodes that meet at once, each answering every
  # other's at once, sent tens of thousands, and some found no ring in a minute.
  send_join: 50
- # Each announcement of an idle ring wakes all nodes. A new ring announces itself immediately.
+ # Each announcement of an idle ring wakes all nodes. A new ring does not wait for this time.
  merge: 2000
  # These two options come from image/programs/corosync/patches.
  join_pause: {totem.JOIN_PAUSE_US}
