@@ -199,7 +199,7 @@ GARBAGE = [
     b'{"do": "exec", "node": 1, "argv": "ls", "ramdisk": false}\n',
     b'{"do": "exec", "node": 1, "argv": [1], "ramdisk": false}\n',
     b'{"do": "console", "node": 1}\n',
-    b'{"do": "add-nodes", "nodes": [1, "2"]}\n',
+    b'{"do": "add", "nodes": [1, "2"]}\n',
     b'{"do": "rm", "nodes": [128]}\n',
     b'{"do": "net", "faults": {"groups": 1}}\n',
     b'{"do": "stop", "within_s": -1}\n',

@@ -7,7 +7,7 @@ import logging
 from simulation.host.wires import Line
 from ssi.common.hostmessages import Dying
 from ssi.common.nodes import FEW
-from ssi.host.cluster.requests import Add, Pause, Remove, Start, Steer, Stop
+from ssi.host.cluster.requests import Add, AddOn, Pause, Remove, Start, Steer, Stop
 from ssi.host.remote.placement import MAIN
 from ssi.host.uml.activity import Doing
 
@@ -91,7 +91,7 @@ class Story:
 
     async def replace(self, node):
         await self.remove(node)
-        await self.world.ask(Add([node.number], host=self.random.choice(self.hosts)))
+        await self.world.ask(AddOn([node.number], host=self.random.choice(self.hosts)))
 
     async def leave(self, node):
         node.going = node.going or "alone"
@@ -147,7 +147,7 @@ class Story:
             world.hosts.broken.clear()
             up = set(world.supervisor.nodes)
             missing = {*self.numbers, len(self.numbers) + 2} - up
-            await world.do(Add(sorted(missing), host=MAIN))
+            await world.do(AddOn(sorted(missing), host=MAIN))
             await world.wait_whole(*up, *missing)
             assert (await world.do(Stop(60))).killed == []
 

@@ -58,10 +58,10 @@ def test_the_status_is_plain_data(cluster, call):
 
 def test_a_boot_prints_nothing(cluster, scripted, call, capfd, monkeypatch):
     monkeypatch.setenv("SSH_AUTH_SOCK", "agent")
-    scripted.answer("add-nodes", {"is": "phase", "phase": "ready", "node": 3}, nodes=[3], notes=[])
+    scripted.answer("add", {"is": "phase", "phase": "ready", "node": 3}, nodes=[3], notes=[])
     call(cluster.boot, 3, cluster.node(2))
     assert scripted.requests == [
-        {"do": "add-nodes", "nodes": [2, 3], "ssh_agent": "agent", "person": False}
+        {"do": "add", "nodes": [2, 3], "ssh_agent": "agent", "person": False}
     ]
     assert [node.number for node in cluster.nodes] == [1, 2, 3]
     assert capfd.readouterr() == ("", "")
@@ -86,7 +86,7 @@ def test_an_error_has_its_type_and_the_commands_text(cluster, scripted, work, wo
         caller.end(1)
 
     scripted.scripts["exec"] = receive
-    for request in "add-nodes", "steer":
+    for request in "add", "steer":
         scripted.refuse(request, Busy("the cluster is paused", hint="ssi resume"))
     with pytest.raises(kind) as called:
         work(cluster)
@@ -96,9 +96,7 @@ def test_an_error_has_its_type_and_the_commands_text(cluster, scripted, work, wo
 
 
 def test_a_node_that_does_not_join(cluster, scripted):
-    scripted.answer(
-        "add-nodes", {"is": "notice", "text": "node3 died"}, nodes=[], failed=[3], notes=[]
-    )
+    scripted.answer("add", {"is": "notice", "text": "node3 died"}, nodes=[], failed=[3], notes=[])
     with pytest.raises(SsiError, match="status 1:\nssi: node3 died"):
         cluster.boot(3)
     assert len(cluster.nodes) == 2

@@ -54,13 +54,18 @@ class Start(Answered[NodesBooted], kind="start"):
     hosts: Mapping[NodeNumber, str] | None = None
 
 
-class Add(Answered[NodesBooted], kind="add-nodes"):
-    """Boot additional nodes on `host`, or else each on its former host."""
+class Add(Answered[NodesBooted], kind="add"):
+    """Boot additional nodes, each on its former host."""
 
     nodes: Sequence[NodeNumber]
     ssh_agent: str | None = None
     """The caller's SSH_AUTH_SOCK, because the login that started the cluster may have ended."""
-    host: str | None = None
+
+
+class AddOn(Add, kind="add-on"):
+    """Boot nodes on a given host. An older supervisor refuses this kind, not just the field."""
+
+    host: str = ""
 
 
 class Remove(Answered[NodesCrashed], kind="rm"):

@@ -11,7 +11,7 @@ from ssi.common.errors import SsiError
 from ssi.host.cluster.answers import NodesBooted
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.disks.space import describe_shortage
-from ssi.host.cluster.requests import Add
+from ssi.host.cluster.requests import Add, AddOn
 from ssi.host.cluster.spec import ClusterPlace
 
 
@@ -25,4 +25,5 @@ def add_nodes(
     # The supervisor checks its own memory and limits, which may differ from ours.
     if shortage := describe_shortage(place.state):
         raise SsiError(shortage, hint="free some space; a node writes to its disks as it boots")
-    return ask(place, Add(nodes, os.environ.get("SSH_AUTH_SOCK"), host), remarks)
+    ssh_agent = os.environ.get("SSH_AUTH_SOCK")
+    return ask(place, AddOn(nodes, ssh_agent, host) if host else Add(nodes, ssh_agent), remarks)

@@ -33,6 +33,7 @@ from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.progress import BootProgress, Remark
 from ssi.host.cluster.requests import (
     Add,
+    AddOn,
     Attach,
     ControlRequest,
     Discard,
@@ -101,6 +102,7 @@ class ControlServer:
         self._requests = Dispatcher[[Line], Awaitable[ControlAnswer | None]](ControlRequest.TAG)
         self._requests.on(Start, self._start)
         self._requests.on(Add, self._add)
+        self._requests.on(AddOn, self._add)
         self._requests.on(Remove, self._rm)
         self._requests.on(Stop, self._stop)
         self._requests.on(GetStatus, self._status)
@@ -180,7 +182,7 @@ class ControlServer:
         self._supervisor.pausing.refuse()
         if request.ssh_agent:
             os.environ["SSH_AUTH_SOCK"] = request.ssh_agent
-        hosts = dict.fromkeys(request.nodes, request.host) if request.host else {}
+        hosts = dict.fromkeys(request.nodes, request.host) if isinstance(request, AddOn) else {}
         for node, live in self._supervisor.nodes.items():
             if hosts.get(node, live.host) != live.host:
                 raise SsiError(

@@ -11,7 +11,7 @@ from ssi.common.errors import Busy, NodeLost, ProtocolError, SsiError, TimedOut
 from ssi.host.cluster.answers import NodesBooted
 from ssi.host.cluster.client import asking
 from ssi.host.cluster.connection import open_control
-from ssi.host.cluster.requests import Add, Fault, GetStatus
+from ssi.host.cluster.requests import Add, AddOn, Fault, GetStatus
 from support.scripted import make_row
 
 UP = {"is": "phase", "node": 3, "phase": "ready"}
@@ -39,11 +39,11 @@ def ask(request, scripted):
 @pytest.mark.parametrize(("kind", "end"), [(io.StringIO, "\n"), (Screen, "\r\n")])
 def test_remarks_come_before_the_answer(scripted, ask, kind, end):
     events = {"is": "notice", "text": "full"}, UP | {"phase": "ring"}, {"is": "newer"}, UP
-    scripted.answer("add-nodes", *events, nodes=[3], failed=[4], notes=[], cancelled=False)
-    assert ask(Add([3, 4], host="far"), remarks := kind()) == NodesBooted([3], [], [4])
+    scripted.answer("add-on", *events, nodes=[3], failed=[4], notes=[], cancelled=False)
+    assert ask(AddOn([3, 4], host="far"), remarks := kind()) == NodesBooted([3], [], [4])
     assert remarks.getvalue() == f"ssi: full{end}node3 is up\n"
     assert scripted.requests == [
-        {"do": "add-nodes", "nodes": [3, 4], "host": "far", "person": kind is Screen}
+        {"do": "add-on", "nodes": [3, 4], "host": "far", "person": kind is Screen}
     ]
 
 
@@ -57,7 +57,7 @@ def test_the_status_of_the_first_version(scripted, ask):
 
 
 def test_an_error_keeps_its_type_and_hint(scripted, ask):
-    scripted.refuse("add-nodes", Busy("paused", hint="ssi resume"))
+    scripted.refuse("add", Busy("paused", hint="ssi resume"))
     with pytest.raises(Busy, match="paused") as caught:
         ask(Add([3]))
     assert caught.value.hint == "ssi resume"
@@ -107,7 +107,7 @@ def test_an_interrupted_client_waits_until_its_request_is_undone(scripted):
         killed.append(3)
 
     killed = []
-    scripted.scripts["add-nodes"] = boot
+    scripted.scripts["add"] = boot
     with pytest.raises(KeyboardInterrupt):
         asking.ask(scripted.place, Add([3]), Interrupting())
     assert killed == [3]
