@@ -10,6 +10,7 @@
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <errno.h>
+#include <linux/ssi.h>
 #include <net/if.h>
 #include <net/route.h>
 #include <netinet/tcp.h>
@@ -58,7 +59,7 @@ static struct sockaddr_in address_of(int node)
 	return (struct sockaddr_in){
 		.sin_family = AF_INET,
 		.sin_port = htons(PORT),
-		.sin_addr.s_addr = htonl(0xc0a83200U + (uint32_t)node),
+		.sin_addr.s_addr = htonl(SSI_NODES_NET + (uint32_t)node),
 	};
 }
 

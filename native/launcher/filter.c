@@ -7,6 +7,7 @@
 #include <linux/filter.h>
 #include <linux/ioprio.h>
 #include <linux/seccomp.h>
+#include <linux/ssi.h>
 #include <signal.h>
 #include <stddef.h>
 #include <string.h>
@@ -124,7 +125,7 @@ int filter_install(uint32_t first, uint32_t range)
 		EACH = 12,
 		HEAD = 28 + IPC_BLOCK + 2 * SETS_BLOCK
 	};
-	const uint32_t end = first + (1U << PID_BITS);
+	const uint32_t end = first + (1U << SSI_PID_RANGE_SHIFT);
 	struct sock_filter code[HEAD + CALLS * EACH + 1];
 	struct sock_fprog program = { .filter = code };
 	uint32_t lowest = __NR_pidfd_send_signal;
@@ -180,7 +181,7 @@ int filter_install(uint32_t first, uint32_t range)
 			FILTER_IF(BPF_JEQ, 0, 4, 0),
 			FILTER_IF(BPF_JGE, end, 2, 0), /* or negative */
 			FILTER_IF(BPF_JGE, first, 3, 0),
-			FILTER_IF(BPF_JGE, 1U << PID_BITS, 0, 2),
+			FILTER_IF(BPF_JGE, 1U << SSI_PID_RANGE_SHIFT, 0, 2),
 			FILTER_RETURN(SECCOMP_RET_USER_NOTIF),
 			FILTER_RETURN(self),
 			FILTER_LOAD(args[call->signal]),

@@ -12,7 +12,6 @@
 #include <stdint.h>
 
 enum {
-	PID_BITS = 15,
 	/* Only a fatal signal interrupts a call that ssid has received; old headers lack the flag. */
 	FILTER_WAIT_KILLABLE = 1 << 5,
 };

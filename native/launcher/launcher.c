@@ -18,6 +18,7 @@
 #include <limits.h>
 #include <linux/sched.h>
 #include <linux/securebits.h>
+#include <linux/ssi.h>
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
@@ -890,7 +891,7 @@ int main(int argc, char **argv)
 	if (!kept)
 		return fail("memory");
 	strcpy(kept->key, "listener");
-	kept->fd = filter_install((uint32_t)strtoul(argv[1], NULL, 10) << PID_BITS, range);
+	kept->fd = filter_install((uint32_t)strtoul(argv[1], NULL, 10) << SSI_PID_RANGE_SHIFT, range);
 	if (kept->fd < 0)
 		return fail("cannot install the seccomp filter");
 	serve_forever();

@@ -37,6 +37,7 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/ssi.h>
 #include <signal.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -56,7 +57,7 @@
 
 enum {
 	CONTROL_FD = STDIN_FILENO,
-	MAX_NODE = 127,
+	MAX_NODE = SSI_MAX_NODE,
 	NODES = MAX_NODE + 1,
 	GATEWAY = 0xfe,
 	CLUSTER_GATEWAY = 0xfd,
@@ -660,7 +661,8 @@ static bool is_arp(const unsigned char *frame)
 static unsigned asked_address(const unsigned char *frame, size_t length)
 {
 	static const unsigned char request[] = { 8, 6, 0, 1, 8, 0, 6, 4, 0, 1 };
-	static const unsigned char network[] = { 192, 168, 50 };
+	static const unsigned char network[] = { SSI_NODES_NET >> 24, SSI_NODES_NET >> 16 & 0xff,
+						 SSI_NODES_NET >> 8 & 0xff };
 
 	if (length < 42 || memcmp(frame + 12, request, sizeof request) || memcmp(frame + 38, network, sizeof network))
 		return 0;

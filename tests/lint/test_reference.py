@@ -12,8 +12,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from ssi.common import uapi
-from ssi.common.addresses import NETWORK
+from ssi.common import addresses, uapi
 from ssi.host import project
 from ssi.host.paths import TOP
 
@@ -66,7 +65,12 @@ def test_the_files_of_the_kernel_interface_are_fresh(tmp_path: Path) -> None:
 
 
 def test_the_kernel_knows_the_nodes_network() -> None:
-    assert int(ipaddress.IPv4Address(NETWORK)) == uapi.NODES_NET
+    network = ipaddress.IPv4Network((uapi.NODES_NET, addresses.PREFIX_LENGTH))
+    assert str(network[0]) == addresses.NETWORK
+    assert addresses.node_address(1) == str(network[1])
+    assert addresses.is_cluster_address(str(network[128]))
+    for address in addresses.GATEWAY, addresses.CLUSTER_GATEWAY, addresses.CLUSTER_ADDRESS:
+        assert ipaddress.IPv4Address(address) in network
 
 
 def test_each_key_of_ssi_toml_has_a_row() -> None:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import enum
 
+from ssi.common import uapi
 from ssi.common.errors import SsiError, TimedOut, UsageError
 from ssi.common.nodes import parse_node, parse_nodes
 from ssi.common.signals import parse_signal
@@ -14,8 +15,6 @@ from ssi.monitor.access import Access
 
 TIMEOUT_S = 120.0
 SLOW = "50ms"
-PID_BITS = 15
-"""The bits of a PID above these identify the node that assigned it."""
 
 
 class ActionKind(enum.StrEnum):
@@ -65,7 +64,8 @@ async def _act_on_process(access: Access, action: Action) -> str:
     if not action.pid:
         raise UsageError("no process is selected")
     pid = str(action.pid)
-    access = (await access.list_machines() or {}).get(action.pid >> PID_BITS, access)
+    home = action.pid >> uapi.PID_RANGE_SHIFT
+    access = (await access.list_machines() or {}).get(home, access)
     match action.verb:
         case ActionKind.SIGNAL:
             number = parse_signal(action.word)

@@ -48,13 +48,14 @@ def program(name: str) -> Path:
     """Return the program made from native/NAME/NAME.c, compiling it first if necessary."""
     source = paths.NATIVE / name / f"{name}.c"
     try:
-        contents = digest_file(source)
+        contents = digest_file(source), digest_file(paths.INTERFACE)
     except OSError as error:
         raise BuildError(
-            f"{source}: {error.strerror}", hint="the checkout is incomplete: git checkout native"
+            f"{error.filename}: {error.strerror}",
+            hint="the checkout is incomplete: git checkout native image",
         ) from error
     # The architecture is part of the key, because different computers may share a home directory.
-    key = digest_text(" ".join((*FLAGS, platform.machine(), contents)))
+    key = digest_text(" ".join((*FLAGS, platform.machine(), *contents)))
     target = paths.cache_dir() / "native" / f"{name}-{key[:16]}"
     with _compiling:  # all nodes of a cluster ask for the uplink concurrently
         if not target.exists():

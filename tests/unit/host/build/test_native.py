@@ -34,6 +34,15 @@ def test_compiles_once_and_again_when_the_source_changes(directories: Path) -> N
     assert {path.name for path in first.parent.iterdir()} == {first.name, again.name}
 
 
+def test_compiles_again_when_the_kernels_header_changes(
+    directories: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = native.program("seven")
+    (directories / "ssi.h").write_text("#define SSI_MAX_NODE 255\n")
+    monkeypatch.setattr(paths, "INTERFACE", directories / "ssi.h")
+    assert native.program("seven") != first
+
+
 def test_says_which_package_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")
     with pytest.raises(BuildError, match="no C compiler") as caught:
