@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mappi
 from functools import partial
 from pathlib import Path
 
+from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.mirrordisk import STORAGE_NODES
 from ssi.host.build.ext4 import make_ext4
@@ -287,4 +288,6 @@ class Hosts:
         yield from self._find_root(node).parameters
         if self._volumes:
             yield f"ssi.volumes={render_targets(self._volumes)}"
-        yield f"ssi.address={','.join(self._spec.addresses)}"
+        # The oldest ramdisks reject this parameter before their hello can reveal their version.
+        if self._spec.addresses != (CLUSTER_ADDRESS,):
+            yield f"ssi.address={','.join(self._spec.addresses)}"
