@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from ssi.host.build.base import RAMDISK
 from ssi.testing import wait_until
 from support.clocks import predict_readings
 from support.clusters import Cluster, Images, Ssi, make_home, started
@@ -93,6 +95,14 @@ wait $!
 tail -n 1 /root/read
 """
 
+MIGRATE = """
+set -e
+sleep 600 </dev/null >/dev/null 2>&1 &
+migrate 2 $!
+where_pid $!
+kill $!
+"""
+
 
 @pytest.fixture
 def older(person: Person, images: Images, request) -> Iterator[Ssi]:
@@ -106,16 +116,17 @@ def older(person: Person, images: Images, request) -> Iterator[Ssi]:
     yield ssi
     for cluster in ssi.json("ls"):
         ssi("stop", str(cluster["id"]))
+    shutil.rmtree(top.parent)
 
 
 @contextlib.contextmanager
-def upgraded(older: Ssi, person: Person, images: Images) -> Iterator[Cluster]:
+def upgraded(older: Ssi, person: Person, images: Images, *options: str) -> Iterator[Cluster]:
     """Stop the older version's cluster, and start it with this version."""
     older("stop")
     ssi = Ssi(Person(older.person.home.with_name("after"), person.top, person.uid), images)
     make_home(ssi.person)
     shutil.move(older.person.state, ssi.person.state)
-    ssi("start", "2")
+    ssi("start", "2", *options)
     try:
         yield Cluster(ssi, 10001, 2)
     finally:
@@ -162,6 +173,40 @@ def test_its_long_jobs_and_saved_trees_continue(older: Ssi, person: Person, imag
             job.wait_saved()
             job.finish_counting()
             assert job.run(1, "grep -c beginning job/log") == "1\n"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(2 * BUILD_S)
+@pytest.mark.parametrize("older", ["0f81beba"], indirect=True)
+def test_its_root_is_updated_for_a_given_ramdisk(
+    older: Ssi, person: Person, images: Images
+) -> None:
+    older("start", "1")
+    with upgraded(older, person, images, "-i", str(images.ramdisk)) as after:
+        assert after.run(1, "bash", "-c", MIGRATE) == "2\n"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(2 * BUILD_S)
+@pytest.mark.parametrize("older", ["75db9b1", "0f81beba"], indirect=True)
+def test_its_ramdisk_is_refused(older: Ssi, ssi: Ssi) -> None:
+    ramdisk = older.person.home / "cache/ssi/images" / RAMDISK
+    refused = ssi.try_("start", "1", "--new", *ssi.images.options, "-i", str(ramdisk))
+    assert refused.status == os.EX_UNAVAILABLE, refused
+    assert "the ramdisk is from another version" in refused.err
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(2 * BUILD_S)
+@pytest.mark.parametrize("older", ["0f81beba"], indirect=True)
+@pytest.mark.parametrize("kind", [(), ("--separate",)], ids=["single", "standalone"])
+def test_its_root_is_refused_without_images_to_update_it(
+    older: Ssi, ssi: Ssi, kind: tuple[str, ...]
+) -> None:
+    root = older.person.home / "cache/ssi/images/root/trixie/root.img"
+    refused = ssi.try_("start", "1", "--new", *kind, *ssi.images.options, "-r", str(root))
+    assert refused.status == 1, refused
+    assert "has the programs of another version" in refused.err
 
 
 @pytest.mark.slow

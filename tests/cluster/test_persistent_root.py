@@ -11,8 +11,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from ssi.common.tools import BIN
-from support.clusters import Cluster, Images, Ssi, make_home, started
+from ssi.common.tools import VERSION_FILE
+from ssi.testing import wait_until
+from support.clusters import Cluster, Images, Ssi, kill_daemon, make_home, started
 from support.person import Person
 
 AGE = """
@@ -74,14 +75,25 @@ def test_it_gets_the_programs_and_keeps_what_people_wrote(ssi: Ssi) -> None:
     assert "updated" not in ssi.try_("start", "1").err, "once is enough"
 
 
-def test_a_given_ramdisk_refuses_a_root_disk_with_older_programs(ssi: Ssi) -> None:
+def test_a_given_ramdisk_keeps_the_programs_of_its_version_and_refuses_others(ssi: Ssi) -> None:
     ssi("start", "1")
-    Cluster(ssi, 10001, 1).run(1, "mv", BIN, "/root")
+    cluster = Cluster(ssi, 10001, 1)
+    cluster.run(1, "sh", "-c", "echo '# mine' >>/usr/lib/ssi/src/ssi/api.py")
     ssi("stop")
-    ramdisk = shutil.copy(ssi.images.ramdisk, ssi.person.home / "own-ramdisk")
-    refused = ssi.try_("start", "1", "-i", str(ramdisk))
+    (ssi.person.home / "cache/ssi/images/root/trixie/software.tar").touch()  # as a build does
+    ramdisk = str(shutil.copy(ssi.images.ramdisk, ssi.person.home / "own-ramdisk"))
+    ssi("start", "1", "-i", ramdisk)
+    assert cluster.run(1, "tail", "-n", "1", "/usr/lib/ssi/src/ssi/api.py") == "# mine\n"
+
+    cluster.run(1, "sh", "-c", f"echo 1 >{VERSION_FILE}")
+    kill_daemon(cluster, 1)  # as between `ssi renew` and the reboot
+    wait_until(lambda: cluster.try_run(1, "onnode", "1", "true").status == 0, "ssid is back")
+    ssi("stop")
+    refused = ssi.try_("start", "1", "-i", ramdisk)
     assert refused.status == 1, refused
     assert "run `ssi start` without -i" in refused.err
+    assert "updated ssi's programs" in ssi.try_("start", "1").err
+    assert cluster.run(1, "onnode", "1", "clusternode_num") == "1\n"
 
 
 def test_the_unit_of_autostart_stops_and_starts_its_cluster(ssi):

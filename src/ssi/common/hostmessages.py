@@ -14,8 +14,11 @@ from ssi.common.nodes import MAX_NODE, NodeNumber
 from ssi.common.tagged import Tagged
 from ssi.common.wire import Record
 
-CHANNEL_VERSION = 1
-"""Raise it when a ramdisk and a supervisor can only work together if both have a change."""
+PROTOCOL_VERSION = 2
+"""The supervisor, the ramdisk and our programs in the root file system must agree on this number.
+
+HACKING.md says when to raise it.
+"""
 
 PhaseName = Literal[
     "booting", "init", "ring", "locks", "mounted", "ready", "stopping", "leaving", "left"
@@ -35,7 +38,7 @@ class Hello(Tagged, kind="hello"):
     restarted: bool
     boot: str
     version: int = 0
-    """The node's CHANNEL_VERSION. The ramdisks before version 1 send none."""
+    """The node's PROTOCOL_VERSION. The ramdisks before version 1 send none."""
 
 
 class PhaseReached(Tagged, kind="phase"):

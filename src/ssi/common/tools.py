@@ -6,6 +6,9 @@ TOOLS = "/usr/lib/ssi/tools"
 
 BIN = f"{TOOLS}/bin"
 
+VERSION_FILE = f"{TOOLS}/protocol-version"
+"""Has the PROTOCOL_VERSION of our programs. Older installers delete this directory too."""
+
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """For the programs of users."""
 

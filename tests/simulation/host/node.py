@@ -147,7 +147,7 @@ class Ssid:
         self.node = node
         self.world = node.world
         self.inbox = []
-        self._hello = messages.Hello(node.number, restarted, node.boot, messages.CHANNEL_VERSION)
+        self._hello = messages.Hello(node.number, restarted, node.boot, messages.PROTOCOL_VERSION)
         self._is_admitted = self._is_held = self._has_journal = self._is_leaving = False
         self._ring_number = 0
         self._work = self._boot()

@@ -82,7 +82,7 @@ class StandaloneSsid:
         node = self.node
         if restarted:  # the input for the first ssid waits until that opens the line
             self.inbox.clear()
-        self.send(messages.Hello(node.number, restarted, node.boot, messages.CHANNEL_VERSION))
+        self.send(messages.Hello(node.number, restarted, node.boot, messages.PROTOCOL_VERSION))
         while not self._has_key:
             yield
         yield from self._linger()

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ssi.common.errors import BuildError
+from ssi.common.hostmessages import PROTOCOL_VERSION
 from ssi.common.wire import Value
 from ssi.host.build.oneoff import Boot, boot_once, render_tail
 from ssi.host.build.plan import full_disk, read_record
@@ -24,6 +25,9 @@ SLOWEST = 1 << 20
 JOURNALS, JOURNAL_MIB = 16, 8
 STAMP = 32 << 10
 """The offset on a root disk of the digest of our own files. GFS2 begins after it."""
+PROTOCOL_STAMP = STAMP + 64
+"""The offset of their PROTOCOL_VERSION."""
+_PROTOCOL = PROTOCOL_VERSION.to_bytes(4, "little")
 
 
 class Installation(Value):
@@ -54,9 +58,10 @@ def _name_version(software: Path) -> bytes:
     return record[1].encode() if record else b""
 
 
-def _stamp(disk: Path, version: bytes) -> None:
+def _stamp(disk: Path, version: bytes, protocol: bytes) -> None:
     with disk.open("r+b") as file:
         os.pwrite(file.fileno(), version.ljust(64, b"\0"), STAMP)
+        os.pwrite(file.fileno(), protocol.ljust(len(_PROTOCOL), b"\0"), PROTOCOL_STAMP)
 
 
 def has_software(disk: Path, software: Path) -> bool:
@@ -65,15 +70,24 @@ def has_software(disk: Path, software: Path) -> bool:
         return os.pread(file.fileno(), 64, STAMP) == _name_version(software)
 
 
+def has_protocol(disk: Path) -> bool:
+    """Return whether our programs on `disk` have this version's protocols; False if unreadable."""
+    try:
+        with disk.open("rb") as file:
+            return os.pread(file.fileno(), len(_PROTOCOL), PROTOCOL_STAMP) == _PROTOCOL
+    except OSError:
+        return False
+
+
 def install(spec: Installation, log: Path, on_phase: Callable[[str], None]) -> None:
     """Fill or upgrade `spec.disk`; a BuildError includes the end of the console's output.
 
     `on_phase` is called at the start of each phase.
     """
     version = _name_version(spec.software)
-    _stamp(spec.disk, b"")
+    _stamp(spec.disk, b"", b"")
     if not (trouble := boot_once(describe_boot(spec), log, on_phase)):
-        _stamp(spec.disk, version)
+        _stamp(spec.disk, version, _PROTOCOL)
         return
     if shutil.disk_usage(spec.disk.parent).free < 1 << 20:
         raise full_disk(spec.disk.parent)

@@ -13,7 +13,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ssi.common.addresses import NAME_SERVER, node_address, node_name
+from ssi.common.hostmessages import PROTOCOL_VERSION
 from ssi.common.nodes import MAX_NODE
+from ssi.common.tools import VERSION_FILE
 from ssi.host.build import compiled
 from ssi.host.build.command import Command, run
 from ssi.host.build.digest import list_files
@@ -37,6 +39,7 @@ def generated_files() -> dict[str, str]:
     return {
         "etc/hosts": render_hosts(),
         "etc/resolv.conf": f"nameserver {NAME_SERVER}\noptions timeout:2 attempts:2\n",
+        VERSION_FILE.lstrip("/"): f"{PROTOCOL_VERSION}\n",
         **compiled.GENERATED,
     }
 
@@ -110,10 +113,10 @@ def write_overlay(recipe: Recipe, tools: Path, more: Mapping[str, Path], target:
             _add(tar, name, tarfile.DIRTYPE, 0o755)
         for name in sorted(files.keys() - generated.keys()):
             _add_copy(tar, name, files[name])
-        for name, text in generated.items():
-            _add(tar, name, tarfile.REGTYPE, 0o644, text.encode())
         for name, goal in compiled.LINKS.items():
             _add(tar, name, tarfile.SYMTYPE, 0o777, goal=goal)
         with tarfile.open(tools) as source:
             for member in source:
                 tar.addfile(member, source.extractfile(member) if member.isreg() else None)
+        for name, text in generated.items():
+            _add(tar, name, tarfile.REGTYPE, 0o644, text.encode())

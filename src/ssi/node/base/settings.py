@@ -15,6 +15,8 @@ BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 """Identifies this boot of the node."""
 
 MIRROR, SERVED = "mirror", "served"
+ANY_VERSION = "any"
+"""With this version a node is always admitted, so that `ssi renew` can reach its disk."""
 CMDLINE = Path("/proc/cmdline")
 """The ramdisk's builder loads this module without /proc."""
 IS_STANDALONE = CMDLINE.exists() and "ssi.root=separate" in CMDLINE.read_text().split()

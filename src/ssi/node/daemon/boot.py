@@ -39,7 +39,7 @@ from ssi.node.objects.ipc.homes import claim_range as claim_identifiers
 from ssi.node.services.testbed.devices import add_swap, equip
 from ssi.node.userland import root
 from ssi.node.userland.journals import add_journals, learn_journals
-from ssi.node.userland.launcher import check_program
+from ssi.node.userland.launcher import check_version
 from ssi.node.userland.logs import kernellog
 
 logger = logging.getLogger(__name__)
@@ -187,10 +187,10 @@ class Boot:
         self._group.create_task(maintain_range(self._settings.node))
         claim_identifiers(self._cluster)
         state = await self._cluster.wait_known()
+        # The root file system may be blocked when this daemon is restarted.
+        await by_own_thread(lambda: check_version(self._settings))
         await root.enter_userland("/sbin/make-userland", str(self._settings.node), state.view.life)
         await equip(self._settings)
-        # The root file system may be blocked when this daemon is restarted.
-        await by_own_thread(check_program)
         kernellog.quiet_console()
         await open_userland()
         await self._disk.join()

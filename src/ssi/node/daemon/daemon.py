@@ -10,7 +10,7 @@ import asyncio
 import socket
 from functools import partial
 
-from ssi.common.hostmessages import CHANNEL_VERSION, ConsoleSize, Hello, Key
+from ssi.common.hostmessages import PROTOCOL_VERSION, ConsoleSize, Hello, Key
 from ssi.common.nodes import FEW
 from ssi.node.base import features, health, heap, watchdog
 from ssi.node.base.controlchannel import ControlChannel, open_raw, wrap_line
@@ -86,7 +86,7 @@ async def run(  # noqa: PLR0915 - only wiring
     """Run the node of `settings` until it is switched off."""
     host = ControlChannel(await wrap_line(open_raw(settings.line)))
     boot_id = BOOT_ID.read_text().strip()
-    host.send(Hello(settings.node, restarted, boot_id, CHANNEL_VERSION))
+    host.send(Hello(settings.node, restarted, boot_id, PROTOCOL_VERSION))
     rootlog = RootLog(begin=not restarted)
     log.open([HostLog(host), rootlog])
     async with health.logging_end(host), asyncio.TaskGroup() as group:

@@ -17,7 +17,7 @@ from functools import partial
 
 from ssi.common.errors import SsiError
 from ssi.common.hostmessages import (
-    CHANNEL_VERSION,
+    PROTOCOL_VERSION,
     ConsoleSize,
     Going,
     Hello,
@@ -57,7 +57,7 @@ from ssi.node.userland import root
 from ssi.node.userland.command import forget_orphans
 from ssi.node.userland.commands import Commands
 from ssi.node.userland.ending import end_userland
-from ssi.node.userland.launcher import Launcher, check_program
+from ssi.node.userland.launcher import Launcher, check_version
 from ssi.node.userland.local import LocalRequest, LocalServer, Output
 from ssi.node.userland.logs import kernellog
 from ssi.node.userland.logs.hostlog import HostLog
@@ -90,7 +90,7 @@ async def _boot(
     await cluster.join()
     claim_range(settings.node)
     await equip_standalone(settings)
-    check_program()
+    check_version(settings)
     kernellog.quiet_console()
     group.create_task(launcher.run())
     await launcher.wait_connected()
@@ -116,7 +116,7 @@ async def run(
     _rename()
     host = ControlChannel(await wrap_line(open_raw(settings.line)))
     boot_id = BOOT_ID.read_text().strip()
-    host.send(Hello(settings.node, restarted, boot_id, CHANNEL_VERSION))
+    host.send(Hello(settings.node, restarted, boot_id, PROTOCOL_VERSION))
     log.open([HostLog(host)])
     async with health.logging_end(host), asyncio.TaskGroup() as group:
         members = Members(settings.node, host, corosync_fd)

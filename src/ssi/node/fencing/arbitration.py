@@ -17,9 +17,7 @@ from ssi.common.machine import Bmc
 from ssi.common.mirrordisk import STORAGE_NODES
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Natural, Record
-
-ANY_VERSION = "any"
-"""With this version a node is always admitted, so that `ssi renew` can reach its disk."""
+from ssi.node.base.settings import ANY_VERSION
 
 QUIET_S = 1.5
 """The time after which a node counts as quiet: three missed reports."""

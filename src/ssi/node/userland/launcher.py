@@ -22,13 +22,15 @@ from pathlib import Path
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.common.frames import Packed
-from ssi.common.tools import BIN
+from ssi.common.hostmessages import PROTOCOL_VERSION
+from ssi.common.tools import VERSION_FILE
 from ssi.common.wire import Value
 from ssi.node.base.caller import Caller
 from ssi.node.base.capabilities import Capabilities
 from ssi.node.base.peer import read_peer
 from ssi.node.base.pids import is_in_use
 from ssi.node.base.processes import is_ending, reap, start_process
+from ssi.node.base.settings import ANY_VERSION, Settings
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.usage import Usage, parse_usage
 from ssi.node.base.waiting import wait_until
@@ -234,13 +236,20 @@ def _pack_start(
     return packet, b"".join(details)
 
 
-def check_program() -> None:
-    """Raise SsiError if the mounted root file system lacks the launcher or the private tools."""
-    if not (PROGRAM.exists() and Path(f"{SYSROOT}{BIN}").exists()):
-        raise SsiError(
-            "the root file system lacks the launcher or its tools, because an older version built "
-            "it; run `ssi start` without -i to update them",
-        )
+def check_version(settings: Settings) -> None:
+    """Raise SsiError if our programs in the mounted root file system do not match this ssid."""
+    # A restarted ssid must not refuse the programs that `ssi renew` has installed since the boot.
+    if SOCKET.exists() or settings.version == ANY_VERSION:
+        return
+    with contextlib.suppress(FileNotFoundError):
+        if Path(f"{SYSROOT}{VERSION_FILE}").read_bytes() == b"%d\n" % PROTOCOL_VERSION:
+            return
+    remedy = (
+        "run `ssi start` without -i or INITRD to update them"
+        if settings.is_virtual
+        else f"boot with the kernel parameter ssi.version={ANY_VERSION}, and run `ssi renew`"
+    )
+    raise SsiError(f"the root file system has the programs of another version of ssi; {remedy}")
 
 
 async def wait_freed(pid: int) -> bool:

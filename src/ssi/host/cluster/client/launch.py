@@ -60,13 +60,19 @@ class StartRequest(Value):
     root: Path
     fresh: bool = False
     software: Path | None = None
-    """The tar with our own files for the root disk; None if the ramdisk does not match that tar."""
+    """The tar with our own files for the root disk; None to leave the disk's files as they are."""
     hosts: Mapping[int, str] = dataclasses.field(default_factory=dict)
     """The host of each node that runs on a remote host."""
     prepared: Path | None = None
     """A copy of `root` with a project's packages; a new root disk is copied from it instead."""
     borrows: bool = False
     """Whether a new root disk is only a link to the image, to which no node writes."""
+    installer: Path | None = None
+    """The ramdisk that was built with `software`. A given ramdisk may be from another version."""
+
+    def describe_update(self, disk: Path, software: Path) -> Installation:
+        """Return the installation that upgrades our own files on `disk`."""
+        return Installation(self.spec.kernel, self.installer or self.spec.ramdisk, disk, software)
 
 
 def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0) -> None:
@@ -153,9 +159,9 @@ def _find_software(root: Path, software: Path | None) -> str:
     return describe_image(software) if software and has_software(root, software) else ""
 
 
-def _renew_software(place: ClusterPlace, spec: ClusterSpec, software: Path) -> None:
+def _renew_software(place: ClusterPlace, request: StartRequest, software: Path) -> None:
     """Upgrade our own files on the root disk, because ssid needs programs of its own version."""
-    installation = Installation(spec.kernel, spec.ramdisk, place.root, software)
+    installation = request.describe_update(place.root, software)
     # The next start repeats an interrupted upgrade, because the spec is written later.
     install(installation, place.logs / "renewal.log", lambda _: None)
 
@@ -325,7 +331,7 @@ def launch_cluster(
             place.root.chmod(PRIVATE)
         root = held.enter_context(locked_root(place))
         if request.software and is_stale:
-            _renew_software(place, request.spec, request.software)
+            _renew_software(place, request, request.software)
             notes.append(
                 "updated ssi's programs in the root file system, which were from another version"
             )

@@ -21,7 +21,7 @@ from ssi.common.tools import BIN
 from ssi.host.build.artifacts import build, find_artifacts
 from ssi.host.build.credentials import hide_logins
 from ssi.host.build.digest import digest_text
-from ssi.host.build.installer import Installation, has_software, install
+from ssi.host.build.installer import has_software, install
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import explain_disk, locked
 from ssi.host.build.root import describe_origin
@@ -169,7 +169,7 @@ def find_base(request: StartRequest) -> Path:
         with copying_root(root, target) as copy:
             if tar:
                 log = target.with_suffix(".log")
-                install(Installation(spec.kernel, spec.ramdisk, copy, tar), log, lambda _: None)
+                install(request.describe_update(copy, tar), log, lambda _: None)
                 log.unlink()
 
     return _find_cached(f"{describe_image(root)} {tar and describe_image(tar)}", make)

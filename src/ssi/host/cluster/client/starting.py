@@ -17,6 +17,7 @@ from ssi.host.build.artifacts import (
     build_named,
     find_artifacts,
 )
+from ssi.host.build.installer import has_protocol
 from ssi.host.build.options import BuildOptions
 from ssi.host.build.plan import ensure, explain_stale
 from ssi.host.build.root import describe_origin
@@ -109,9 +110,14 @@ def _request(
         guarded=plan.guarded,
         addresses=tuple(dict.fromkeys(options.address or [CLUSTER_ADDRESS])),
     ).with_separate(separate=options.separate)
-    software = built.software if ramdisk == built.ramdisk else None
+    # A given ramdisk may have been made from changed files in the root file system, so those stay
+    # as long as ssid accepts them.
+    updates = ramdisk == built.ramdisk or not has_protocol(find_kept_root(settings) or root)
+    software = built.software if updates and built.ramdisk else None
     nodes = tuple(range(1, plan.nodes + 1))
-    return StartRequest(nodes, spec, root, options.fresh, software, plan.hosts)
+    return StartRequest(
+        nodes, spec, root, options.fresh, software, plan.hosts, installer=built.ramdisk
+    )
 
 
 def _check_owner(owner: int, last: ClusterSpec | None) -> None:

@@ -105,7 +105,7 @@ class ControlChannels:
     def _on_hello(self, hello: Hello, node: LiveNode) -> None:
         if hello.node != node.number:
             raise ProtocolError("the hello message contains another node's number")
-        if hello.version != hostmessages.CHANNEL_VERSION:
+        if hello.version != hostmessages.PROTOCOL_VERSION:
             self._apply(life.on_dying, node.member, OTHER_VERSION)
             return
         if not hello.restarted:
