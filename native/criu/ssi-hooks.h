@@ -109,7 +109,10 @@ typedef int CR_PLUGIN_HOOK__AWAIT_THREAD_t(pid_t thread);
 typedef int CR_PLUGIN_HOOK__PREPARE_THREAD_t(pid_t thread, bool is_stopped);
 /* Stores the nice value that the images are to have. */
 typedef int CR_PLUGIN_HOOK__THREAD_NICE_t(pid_t thread, int *nice);
-/* Returns 0 if the plugin has let a thread run, so that CRIU must not detach. This hook follows the plugin's exit(). */
+/*
+ * Returns 0 if the plugin has let a thread run, so that CRIU must not detach. At the end of a dump, this hook follows
+ * the plugin's exit(). It precedes exit() in a restore, and for a thread that a dump has failed to freeze.
+ */
 typedef int CR_PLUGIN_HOOK__DETACH_THREAD_t(pid_t thread, bool is_stopped);
 
 #endif
