@@ -23,6 +23,7 @@ echo '# mine' >>/etc/inittab.ssi
 echo mine >/usr/local/bin/mine
 rm /etc/profile.d/ssi-password.sh
 echo >/usr/lib/ssi/src/ssi/gone.py
+echo >/usr/lib/ssi/criu.preload.so
 for program in bin/onnode lib/ssi/command lib/ssi/launcher lib/ssi/fifokeeper; do
     printf '#!/bin/false\n' >/usr/$program.old
     chmod 755 /usr/$program.old
@@ -36,6 +37,7 @@ set -e
 cat /root/mine /usr/local/bin/mine
 tail -n 1 /etc/inittab.ssi
 [ ! -e /usr/lib/ssi/src/ssi/gone.py ]
+[ ! -e /usr/lib/ssi/criu.preload.so ]
 [ -s /etc/profile.d/ssi-password.sh ]
 python3 -c 'import ssi.api; print(ssi.api.node_number())'
 onnode 1 clusternode_num
