@@ -5,6 +5,7 @@ Runs on node 1. Prints the outcome of `migrate`, then the child's node and the c
 """
 
 import ctypes
+import fcntl
 import mmap
 import os
 import resource
@@ -15,6 +16,7 @@ import struct
 import subprocess
 import sys
 import tempfile
+import termios
 import threading
 import time
 from pathlib import Path
@@ -22,6 +24,7 @@ from pathlib import Path
 REACHED, CHANGED = Path("/run/ssi/fault.reached"), Path("/root/changed")
 """ssid waits at the point that the test has chosen; the test lets ssid go on."""
 IN_CREATE, IN_Q_OVERFLOW = 0x100, 0x4000
+SYS_CLONE, CLONE_VFORK = 56, 0x4000
 TIMEOUT_S = 60
 
 libc = ctypes.CDLL(None)
@@ -368,6 +371,103 @@ def killed_in_dump(caller):
         os.kill(child.pid, signal.SIGKILL)
         wait_until(lambda: os.waitpid(child.pid, os.WNOHANG)[0])
     print("has ended")
+
+
+def read_status(pid, thread=None):
+    return Path(f"/run/ssi/proc/{pid}/task/{thread or pid}/status").read_text()
+
+
+def is_stopped(pid):
+    threads = os.listdir(f"/run/ssi/proc/{pid}/task")
+    return all("State:\tT" in read_status(pid, thread) for thread in threads)
+
+
+def receive_with_timeout(far):
+    """Wait in a call that the plugin, and not the kernel, restarts after a freeze."""
+    far.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", 1000, 0))
+    far.recv(9)
+
+
+def wait_for_receiver(pid):
+    tasks = Path(f"/run/ssi/proc/{pid}/task")
+    wait_until(lambda: any(one.read_text().startswith("45 ") for one in tasks.glob("*/syscall")))
+
+
+def report_unread(pid, near):
+    wait_until(lambda: is_stopped(pid))
+    print("unread" if any(fcntl.ioctl(near, termios.TIOCOUTQ, bytes(4))) else "consumed")
+    os.kill(pid, signal.SIGKILL)
+
+
+def stopped_in_freeze():
+    """Stop a process when CRIU has frozen its first two threads, and waits for the third."""
+    near, far = socket.socketpair()
+
+    def vfork():
+        os.read(delay, 1)
+        if not libc.syscall(SYS_CLONE, CLONE_VFORK, 0, 0, 0, 0):
+            far.close()
+            signal.pause()
+
+    def steps():
+        near.close()
+        threading.Thread(target=receive_with_timeout, args=(far,)).start()
+        threading.Thread(target=vfork).start()
+        yield
+
+    def delay_third():
+        os.write(order, b"x")
+        wait_until(children.read_text)
+
+    def stop():
+        wait_until(lambda: "TracerPid:\t0" not in read_status(child.pid, third))
+        os.kill(child.pid, signal.SIGSTOP)
+        near.send(b"x")
+        os.kill(int(children.read_text()), signal.SIGKILL)
+
+    delay, order = os.pipe()
+    child = Child(steps())
+    far.close()
+    wait_for_receiver(child.pid)
+    third = os.listdir(f"/run/ssi/proc/{child.pid}/task")[-1]
+    children = Path(f"/run/ssi/proc/{child.pid}/task/{third}/children")
+    child.move(delay_third, stop)
+    report_unread(child.pid, near)
+
+
+def stopped_with_trap():
+    """CRIU refuses a pending SIGTRAP while it freezes the thread."""
+    near, far = socket.socketpair()
+
+    def steps():
+        near.close()
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTRAP])
+        yield
+        receive_with_timeout(far)
+
+    child = Child(steps())
+    far.close()
+    child.order()
+    wait_for_receiver(child.pid)
+    os.kill(child.pid, signal.SIGSTOP)
+    wait_until(lambda: is_stopped(child.pid))
+    os.kill(child.pid, signal.SIGTRAP)
+    near.send(b"x")
+    child.move()
+    report_unread(child.pid, near)
+
+
+def invalid_configuration():
+    """CRIU's configuration file belongs to the user's own CRIU."""
+    path = Path("/etc/criu/default.conf")
+    child = Child(iter(["", "goes on"]))
+    path.parent.mkdir(exist_ok=True)
+    try:
+        child.move(lambda: path.write_text("no-such-option\n"))
+        subprocess.run(["migrate", "1", str(child.pid)], check=True)
+    finally:
+        path.unlink()
+    print(child.step())
 
 
 def connection(host):

@@ -76,6 +76,7 @@ The cluster's /proc treats a process that has returned to its home node as remot
 OWN_FILES = f"{PROC}/self/fd"
 
 COMMON = (
+    "--no-default-config",
     "--shell-job",
     "--proc-dir",
     PROC,
