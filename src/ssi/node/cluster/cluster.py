@@ -356,10 +356,10 @@ class Cluster:
         for _, message in sorted(self._outstanding.items()):
             self._send(message)
 
-    def propose(self, operation: Operation[Any]) -> int:
+    def propose(self, operation: Operation[Any], *, wants_receipts: bool = False) -> int:
         """Propose an operation without waiting; return its number."""
         self._number += 1
-        message = Proposal(self._run, self._number, operation.dump())
+        message = Proposal(self._run, self._number, operation.dump(), wants_receipts)
         self._outstanding[self._number] = message
         if self._replica.known:
             self._send(message)
@@ -382,7 +382,7 @@ class Cluster:
                 hint="remove some registers, message queues or programs registered with keepalive",
             )
         result: asyncio.Future[tuple[State, int]] = asyncio.get_running_loop().create_future()
-        number = self.propose(operation)
+        number = self.propose(operation, wants_receipts=True)
         self._results[number] = result
         index = -1
         try:

@@ -14,9 +14,10 @@ Each such member tells an asking voter how many operations its copy contains (`i
 members have answered, and the ring has no other node, the voter with the most operations continues
 from its copy (`begin`). The first voter of a cluster begins with an empty state.
 
-A member that has saved an operation sends the proposer a receipt, outside the group. An operation
-that all living nodes have saved cannot be lost while one of these nodes lives. A member that misses
-receipts asks for them (`poll`). A member that has learnt the state tells all others (`seen`).
+A member that has saved an operation sends the proposer a receipt outside the group, if the proposer
+waits for it. An operation that all living nodes have saved cannot be lost while one of these nodes
+lives. A member that misses receipts asks for them (`poll`). A member that has learnt the state
+tells all others (`seen`).
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ class Proposal(GroupMessage, kind="do"):
     run: Natural
     number: Positive
     operation: Message
+    wants_receipts: bool = True
 
 
 class Seen(GroupMessage, kind="seen"):
@@ -328,4 +330,4 @@ class Replica:
             self._since.append((sender, message))
             return []
         self.known = self.known.apply(sender, message)
-        return [Receipt(sender, self.known.index)]
+        return [Receipt(sender, self.known.index)] if message.wants_receipts else []

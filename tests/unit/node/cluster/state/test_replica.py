@@ -383,3 +383,10 @@ def test_a_repeated_request_that_has_crossed_its_answer_gets_no_second_answer():
     # A restarted ssid counts its requests from 1 again.
     member.change(frozenset({1, 2}), frozenset({2}), frozenset({2}), firm=True)
     assert member.deliver(2, Ask(1, voter=False, urgent=True))
+
+
+def test_a_proposer_that_does_not_wait_gets_no_receipt():
+    replica = Replica(2)
+    replica.known = Snapshot(State(), 0, {})
+    assert replica.deliver(1, Proposal(1, 1, make_operation(1), wants_receipts=False)) == []
+    assert replica.deliver(1, Proposal(1, 2, make_operation(2))) == [Receipt(1, 2)]
