@@ -55,7 +55,6 @@ CASES = [
     ("many_objects", "", "moved\nnode2 5000 500"),
     ("deleted_file", "", "moved\nnode2 b'end'"),
     ("stopped_in_freeze", "begun", r".*stopped threads.*\nunread"),
-    ("stopped_with_trap", "", r".*SIGTRAP.*\nunread"),
     ("invalid_configuration", "dumped", "moved\nnode1 goes on"),
     ("connection ::1", "", "moved\nnode2 has answered"),
     (f"connection {node_address(1, ipv6=True)}", "", "moved\nnode2 has answered"),

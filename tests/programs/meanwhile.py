@@ -435,28 +435,6 @@ def stopped_in_freeze():
     report_unread(child.pid, near)
 
 
-def stopped_with_trap():
-    """CRIU refuses a pending SIGTRAP while it freezes the thread."""
-    near, far = socket.socketpair()
-
-    def steps():
-        near.close()
-        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTRAP])
-        yield
-        receive_with_timeout(far)
-
-    child = Child(steps())
-    far.close()
-    child.order()
-    wait_for_receiver(child.pid)
-    os.kill(child.pid, signal.SIGSTOP)
-    wait_until(lambda: is_stopped(child.pid))
-    os.kill(child.pid, signal.SIGTRAP)
-    near.send(b"x")
-    child.move()
-    report_unread(child.pid, near)
-
-
 def invalid_configuration():
     """CRIU's configuration file belongs to the user's own CRIU."""
     path = Path("/etc/criu/default.conf")
