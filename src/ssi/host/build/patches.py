@@ -21,8 +21,9 @@ FUZZ = 1
 SHOWN_LINES = 60
 
 
-def read_patches(comment: str | None = None, directory: Path = PATCHES) -> list[Path]:
-    """Return the patches of the series file in their order, or only those with `comment`."""
+def read_patches(comment: str | None = None, directory: Path | None = None) -> list[Path]:
+    """Return the patches of a series, by default the kernel's, or only those with `comment`."""
+    directory = directory or PATCHES
     lines = (line.partition("#") for line in split_lines(read_text(directory / "series")))
     return [
         directory / name.strip()
