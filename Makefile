@@ -47,7 +47,7 @@ help:
 	@echo 'make check          linters and unit tests, without a build'
 	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS) NODES=$(NODES) HOSTS=$(HOSTS) RUNTIMES=$(RUNTIMES)'
 	@echo '                    then the long repetitions of single tests, unless REPETITIONS=no'
-	@echo 'make fuzz           the frames of porter, switch and launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
+	@echo 'make fuzz           the frames of the I/O proxy, the switch and the launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
 	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench; ONLY=size writes bench/sizes.md'
 	@echo 'make reference      rewrite the generated files: pages of docs/reference, and the kernel interface'
 	@echo 'make docs           build the manual as a site, in build/html; any warning is an error'

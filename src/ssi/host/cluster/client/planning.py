@@ -104,7 +104,7 @@ def find_given_root(settings: StartSettings, config: Config) -> Path | None:
     return settings.options.root or (None if has_own else config.root)
 
 
-def find_kept_root(settings: StartSettings) -> Path | None:
+def find_persistent_root(settings: StartSettings) -> Path | None:
     """Return the cluster's persistent root disk, if this start is to keep it."""
     place = ClusterPlace(settings.cluster)
     is_kept = place.root.exists() and place.spec.exists() and not settings.options.fresh
@@ -129,7 +129,7 @@ def plan_start(
     kind.check_start(data_mib=data, disks=disks, has_hosts=bool(names), has_address=has_address)
     volumes = [parse_volume(text) for text in options.volume]
     check_volumes(volumes)
-    given, kept = find_given_root(settings, config), find_kept_root(settings)
+    given, kept = find_given_root(settings, config), find_persistent_root(settings)
     origin, cached = project.root if project else None, find_artifacts().root
     has_all = given and (options.kernel or config.kernel) and (options.initrd or config.ramdisk)
     unbuilt: tuple[str, ...] = ()

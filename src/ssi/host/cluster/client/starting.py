@@ -28,7 +28,12 @@ from ssi.host.cluster.client.launch import StartRequest, check_images, launch_cl
 from ssi.host.cluster.client.options import (
     StartOptions,
 )
-from ssi.host.cluster.client.planning import StartPlan, find_given_root, find_kept_root, plan_start
+from ssi.host.cluster.client.planning import (
+    StartPlan,
+    find_given_root,
+    find_persistent_root,
+    plan_start,
+)
 from ssi.host.cluster.client.preconditions import describe_pending, examine_start
 from ssi.host.cluster.client.prepared import find_base, find_root, prepare_root
 from ssi.host.cluster.client.remote import Manner, run_command
@@ -75,7 +80,7 @@ def _prepare_host(plan: StartPlan, reporter: Reporter) -> None:
 
 def _choose_root(settings: StartSettings, config: Config, reporter: Reporter) -> Path:
     """Return the image for a new root disk, or else the persistent root disk."""
-    given, kept = find_given_root(settings, config), find_kept_root(settings)
+    given, kept = find_given_root(settings, config), find_persistent_root(settings)
     if (project := settings.project) and project.root and not (given or kept):
         return find_root(project.root, project.size_mib, reporter)
     return _image(given, find_artifacts().root, kept, "root")
@@ -112,7 +117,7 @@ def _request(
     ).with_separate(separate=options.separate)
     # A given ramdisk may have been made from changed files in the root file system, so those stay
     # as long as ssid accepts them.
-    updates = ramdisk == built.ramdisk or not has_protocol(find_kept_root(settings) or root)
+    updates = ramdisk == built.ramdisk or not has_protocol(find_persistent_root(settings) or root)
     software = built.software if updates and built.ramdisk else None
     nodes = tuple(range(1, plan.nodes + 1))
     return StartRequest(
