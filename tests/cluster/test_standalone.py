@@ -255,7 +255,7 @@ def test_a_second_cluster_on_the_same_root_leaves_the_first_alone(machines):
 def test_a_root_of_another_version_is_renewed_once_for_all_tests(builder):
     copy_disk(builder.images.root, old := builder.person.home / "old.img")
     old.chmod(0o644)
-    installer._stamp(old, b"")
+    installer._stamp(old, b"", b"")
     used = []
     for _ in range(2):
         with started(builder, 1, *SEPARATE, "-r", str(old)) as cluster:
