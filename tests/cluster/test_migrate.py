@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from ssi.common import uapi
 from ssi.host.paths import TOP
 from ssi.node.migration.criu import criu
 from ssi.testing import wait_until
@@ -124,7 +125,8 @@ if len(sys.argv) == 1:
     assert not libc.name_to_handle_at(fd, b"", handle, ctypes.byref(ctypes.c_int()), 0x1000)
     print(os.getpid(), handle.raw[8:].hex(), flush=True)
     signal.pause()
-root, handle = os.open("/", os.O_RDONLY), struct.pack("Ii", 16, 12) + bytes.fromhex(sys.argv[1])
+root = os.open("/", os.O_RDONLY)
+handle = struct.pack("Ii", 16, int(sys.argv[2])) + bytes.fromhex(sys.argv[1])
 os.close(libc.open_by_handle_at(root, handle, os.O_RDONLY))
 print(os.getpid(), flush=True)
 while True:
@@ -138,7 +140,7 @@ def test_a_deleted_file_moves_while_another_node_tries_to_free_it(trio: Cluster)
     """GFS2 tries that on each node that has closed the file, also some seconds after a move."""
     with trio.start_python(1, DELETED_FILE) as holder:
         pid, handle = holder.stdout.readline().decode().split()
-        with trio.start_python(3, DELETED_FILE, handle) as closer:
+        with trio.start_python(3, DELETED_FILE, handle, str(uapi.GFS2_UNLINKED_FH)) as closer:
             other = closer.stdout.readline().decode().split()
             moves = [trio.try_run(1, "migrate", node, pid).err for node in "21" * 2]
             trio.run(1, "kill", "-9", *other, pid)
