@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from ssi.host.build.cpio import make_file, write_archive
 from ssi.host.disk import copy_disk, make_blank
+from ssi.host.processes import group_members
 from ssi.host.uml.cmdline import DELAY_LOOP, KernelSpec, kernel_argv
-from ssi.host.uml.process import group_members
 from support.clusters import Images
 
 PROMPT = b"login:"

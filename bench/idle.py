@@ -23,7 +23,7 @@ from bench.bare import booting, make_ramdisk
 from bench.goals import MONITOR_PERCENT
 from bench.rows import count_rounds, fail_goal, is_for_table, report
 from bench.setting import find_images, place_of, running
-from ssi.host.uml.process import group_members
+from ssi.host.processes import group_members
 from support.clusters import Cluster
 from support.monitors import Display, browsing, serving_web
 from support.talks import read_line

@@ -10,7 +10,7 @@ from collections import defaultdict
 from bench.operations import Probe, install_probes, measure
 from bench.rows import count_rounds, report
 from bench.setting import running
-from ssi.host.uml.process import group_members
+from ssi.host.processes import group_members
 from support.clusters import Cluster
 
 DEFAULT, FREE, GUARDED = "default node", "node on any host CPU", "node in ptrace mode"

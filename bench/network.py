@@ -25,7 +25,7 @@ from ssi.common import addresses
 from ssi.host.build import cpio, native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.net.switch import Switch
-from ssi.host.uml.cmdline import KernelSpec, kernel_argv
+from ssi.host.uml.cmdline import KernelSpec, kernel_argv, wire_argument
 
 NODE_DEADLINE_S = 60
 
@@ -131,7 +131,7 @@ async def measure_switch(bench: Bench) -> Figures:
         for node, peer in ((2, 0), (1, 2)):
             with await switch.attach(node) as wire:
                 fd = wire.fileno()
-                argument = addresses.wire_argument(node, fd)
+                argument = wire_argument(node, fd)
                 booted = running_node(bench, node, argument, peer=peer, fd=fd)
                 clients.append(await stack.enter_async_context(booted))
             if not peer:

@@ -20,8 +20,8 @@ from bench.setting import NO_WINDOWS, running
 from bench.workshop import time_way
 from ssi.host.capacity import BOOTED_MIB
 from ssi.host.limits import read_available_mib
+from ssi.host.processes import group_members
 from ssi.host.uml.cpus import TURN_NS
-from ssi.host.uml.process import group_members
 from ssi.testing import wait_until
 from support.clusters import Cluster, run_in_ramdisk
 

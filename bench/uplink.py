@@ -26,6 +26,7 @@ from ssi.host.build.artifacts import find_artifacts
 from ssi.host.net.published import LOOPBACK, Published
 from ssi.host.net.switch import Switch
 from ssi.host.net.uplink import uplink_of_node, uplinked
+from ssi.host.uml.cmdline import wire_argument
 
 NODE, PORT, MESSAGE, ROUND_TRIPS = 1, 5001, 64, 5000  # as in netbench.c
 HOST = "10.0.0.1"
@@ -151,7 +152,7 @@ async def measure(bench: Bench, side: Side) -> dict[str, float]:
             listener.settimeout(60)
             serving = asyncio.create_task(asyncio.to_thread(serve, listener, bench.seconds))
             fd = wire.fileno()
-            words = addresses.wire_argument(NODE, fd)
+            words = wire_argument(NODE, fd)
             async with running_node(bench, NODE, words, fd=fd, host=HOST) as node:
                 outgoing = await figures(node)
                 _, download = await wait_word(node, "DOWNLOAD")

@@ -34,8 +34,8 @@ from ssi.host.build.patched import copy_sources, sources_artifact
 from ssi.host.build.plan import Artifact, ensure, explain_stale, locked, make_work_dir, staged
 from ssi.host.build.shipped import PACKAGE
 from ssi.host.build.supplied import SUMS, SYMBOLS, name_image
+from ssi.host.nodes.backtrace import name_symbols
 from ssi.host.paths import TOP
-from ssi.host.uml.backtrace import name_symbols
 
 OURS = (
     "COPYING",

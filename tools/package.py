@@ -31,10 +31,10 @@ from ssi.host.build.ext4 import MKE2FS
 from ssi.host.build.kernel import add_types
 from ssi.host.build.options import Report
 from ssi.host.build.plan import ensure
+from ssi.host.nodes.backtrace import name_symbols
 from ssi.host.packages import Need, read_packages
 from ssi.host.paths import TOP
 from ssi.host.probes import read_least_glibc
-from ssi.host.uml.backtrace import name_symbols
 
 PIP = (sys.executable, "-P", "-m", "pip", "--disable-pip-version-check", "--quiet")
 PROJECT = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]

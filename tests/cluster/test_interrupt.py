@@ -82,7 +82,7 @@ MOMENTS: dict[str, Callable[[Starting], object]] = {
     "socket": lambda s: (s.runtime / "control").exists(),
     "swap": lambda s: (s.state / "swap_1").exists(),
     "groups": lambda s: (s.runtime / "groups").exists(),
-    "console": lambda s: (s.state / "log/node2.uml").exists(),
+    "console": lambda s: (s.state / "log/node2.driver").exists(),
     **{
         phase: lambda s, number=number: s.phase() >= number
         for number, phase in enumerate(PHASES[:-1])

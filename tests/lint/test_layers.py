@@ -66,6 +66,9 @@ CLUSTER_PARTS = {
 }
 """What each part of ssi.host.cluster may import. Its other modules are shared, and import none."""
 
+DRIVERS = {"uml", "qemu"}
+"""The packages of ssi.host that only ssi.host.drivers may import."""
+
 FORBIDDEN_MODULES = {"pickle", "marshal", "shelve"}
 FORBIDDEN_CALLS = {"eval", "exec", "os.system", "os.popen"}
 
@@ -121,6 +124,14 @@ def crossings(tree: ast.AST, module: str) -> set[str]:
     return (used & CLUSTER_PARTS.keys()) - allowed
 
 
+def foreign_drivers(tree: ast.AST, module: str) -> set[str]:
+    """Return the drivers whose details `module` imports and may not."""
+    if module == "ssi.host.drivers":
+        return set()
+    used = {name.split(".")[2] for name in imported(tree) if name.startswith("ssi.host.")}
+    return {driver for driver in used & DRIVERS if not module.startswith(f"ssi.host.{driver}.")}
+
+
 def list_ancestors(name: str) -> list[str]:
     return list(itertools.accumulate(name.split("."), "{}.{}".format))
 
@@ -162,6 +173,7 @@ def test_module_keeps_the_rules(path: Path) -> None:
     if layer == "node" and path != SOURCE / "node/__init__.py":
         assert not rises(tree, path.relative_to(SOURCE).parts[1].removesuffix(".py"))
     assert not crossings(tree, name_of(path))
+    assert not foreign_drivers(tree, name_of(path))
     assert not misdeeds(tree)
     assert ast.get_docstring(tree), "a module says in one line what it is for"
 
@@ -202,6 +214,11 @@ def test_an_import_from_a_higher_layer_is_seen() -> None:
 )
 def test_a_crossing_between_the_parts_of_a_cluster_is_seen(module: str, part: str) -> None:
     assert crossings(ast.parse(f"from ssi.host.cluster import {part}"), module) == {part}
+
+
+@pytest.mark.parametrize("module", ["ssi.cli.gdb", "ssi.host.nodes.node", "ssi.host.qemu.driver"])
+def test_an_import_of_a_drivers_details_is_seen(module: str) -> None:
+    assert foreign_drivers(ast.parse("from ssi.host.uml.cpus import Cpus"), module) == {"uml"}
 
 
 def test_no_package_is_part_of_a_circle() -> None:

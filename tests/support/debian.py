@@ -97,7 +97,7 @@ def base_artifact():
 
 def small_kernel_artifact():
     """Debian's configuration would take hours."""
-    fragments = [one for one in kconfig.list_fragments() if one.stem not in {"uml", "testbed"}]
+    fragments = [one for one in kconfig.list_fragments() if one.stem != "testbed"]
     fragments.append(Path(__file__).with_name("qemu.config"))
     return machine_kernel_artifact(None, "".join(one.read_text() for one in fragments))
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import os
-from pathlib import Path
 
 from ssi.cli.build import building
 from ssi.cli.request import cluster_option, require_node
@@ -20,12 +19,13 @@ from ssi.host.build.kernel import add_types, fetch_sources, lacks_types
 from ssi.host.cluster.client.asking import Conversation, ask, reach
 from ssi.host.cluster.requests import GetStatus, Steer
 from ssi.host.cluster.spec import ClusterPlace, choose_running
+from ssi.host.nodes.backtrace import symbols_of
+from ssi.host.nodes.driver import Debuggee
 from ssi.host.paths import TOP
 from ssi.host.probes import try_command
 from ssi.host.remote.placement import MAIN
-from ssi.host.uml.backtrace import symbols_of
 
-SCRIPT = TOP / "src/ssi/host/uml/kernel.gdb"
+SCRIPT = TOP / "src/ssi/host/nodes/kernel.gdb"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -45,42 +45,45 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("words", metavar="-- OPTION", nargs=argparse.REMAINDER)
 
 
-def _find_kernel(place: ClusterPlace, node: int) -> tuple[int, Path]:
-    """Return the process and the file of a node's kernel."""
+def _find_kernel(place: ClusterPlace, node: int) -> Debuggee:
+    """Return how gdb reaches a node's kernel."""
     require_node(place, node)
     [row] = (row for row in ask(place, GetStatus()).nodes if row.node == node)
     if row.host != MAIN:
         raise SsiError(f"node{node} runs on {row.host}, but gdb can only debug a node on this host")
-    kernel = Path(f"/proc/{row.pid}/exe").readlink()
+    debuggee = place.read_driver().find_debuggee(row.pid)
+    kernel = debuggee.kernel
     if not kernel.exists() or kernel.parent.samefile(place.state):  # the symbols are gone
         raise SsiError(
             f"the kernel file of node{node} has been replaced, so its symbols are gone",
             hint="restart the cluster",
         )
-    return row.pid, kernel
+    return debuggee
 
 
 def run(args: argparse.Namespace) -> int:
     """Replace this process with gdb, attached to the node's kernel."""
     place = choose_running(args.cluster)
-    pid, kernel = _find_kernel(place, args.node)
+    debuggee = _find_kernel(place, args.node)
     if try_command("gdb", "-nx", "-batch", "-ex", "python pass"):
         raise SsiError(
             "gdb is not installed, or was built without Python", hint="apt-get install gdb"
         )
-    if lacks_types(kernel) and not args.lines:
+    if lacks_types(debuggee.kernel) and not args.lines:
         with building() as report:
             report.note(
                 "compiling debug information for the kernel's types and variables (only once; "
                 "--lines skips this)"
             )
-            add_types(kernel, report)
-        pid, kernel = _find_kernel(place, args.node)  # minutes have passed
+            add_types(debuggee.kernel, report)
+        debuggee = _find_kernel(place, args.node)  # minutes have passed
+    kernel = debuggee.kernel
     argv = ["gdb", "-q", "-e", str(kernel), "-s", str(symbols_of(kernel)), "-x", str(SCRIPT)]
     if args.sources:
         with building() as report:
             argv += ["-d", str(fetch_sources(kernel, report))]
-    argv += ["-ex", f"attach {pid}", *args.words[args.words[:1] == ["--"] :]]
+    argv += [word for command in debuggee.commands for word in ("-ex", command)]
+    argv += args.words[args.words[:1] == ["--"] :]
     control = reach(place)
     with Conversation(control) as steering:
         steering.ask(Steer(args.node))

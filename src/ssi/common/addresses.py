@@ -102,13 +102,3 @@ def node_mac(node: int) -> str:
 def node_name(node: int) -> str:
     """Return the name by which nodes find `node`."""
     return f"node{node}"
-
-
-def wire_argument(node: int, fd: int, mtu: int = MTU) -> str:
-    """Return the parameter for a UML kernel's command line that makes `fd` its interface vec0.
-
-    depth=64 is the most that the driver accepts without a warning. gro=0 is set because GRO only
-    enlarges receive buffers to 64 KiB, for frames that cannot arrive here. vec=0 is not set
-    because, without its queue, the driver drops frames that the socket does not accept immediately.
-    """
-    return f"vec0:transport=fd,fd={fd},depth=64,gro=0,mtu={mtu},mac={node_mac(node)}"

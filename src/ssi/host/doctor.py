@@ -29,6 +29,7 @@ from ssi.host.cluster.client.settings import StartSettings, complete
 from ssi.host.cluster.spec import NEW
 from ssi.host.config import Config, read_config
 from ssi.host.disk import is_root_image
+from ssi.host.drivers import DRIVERS
 from ssi.host.packages import Need, read_packages
 from ssi.host.paths import IS_PACKAGE, SHIPPED
 from ssi.host.trial import Trial, temporary_cache, try_kernel, try_switch, try_uplink
@@ -89,8 +90,8 @@ def _try_programs(
         yield try_switch()
         yield try_uplink(required=bool(settings.options.publish) or plan.installs)
         yield check_mirror(probe_mirror, required=build.downloads or plan.installs)
-    if not plan.guarded:
-        yield probes.check_ptrace(required=False)
+    for driver in DRIVERS:
+        yield from driver.examine_extras(guarded=plan.guarded)
     yield _check_python()
 
 

@@ -1,22 +1,19 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Probes for the features that User-Mode Linux needs of the host's processor and kernel."""
+"""Probes for features of the host's processor and kernel."""
 
 from __future__ import annotations
 
-import mmap
 import os
 import platform
 import re
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.host.checks import Check, failed, passed
 from ssi.host.packages import Need
 from ssi.host.paths import cache_dir, find_existing
-from ssi.host.syscalls import MFD_EXEC, memfd_create
 
 PROBE_S = 10
 
@@ -38,8 +35,6 @@ call("close_range", 436, 1000, 1000, 0)
 libc.syscall(101, 8, 0, 0, 0)
 """
 _PTRACE = 'call("ptrace", 101, 0, 0, 0, 0)'  # PTRACE_TRACEME
-
-ALLOW = "allow {} in the container's seccomp profile or the unit's SystemCallFilter="
 
 
 def try_command(*argv: str) -> str | None:
@@ -84,15 +79,6 @@ def try_ptrace() -> str | None:
     return try_command(sys.executable, "-ISc", _CALLING + _PTRACE)
 
 
-def has_executable_memfd() -> bool:
-    """Return whether UML can run its stub from a memfd. That needs Linux 6.3."""
-    try:
-        os.close(memfd_create("probe", MFD_EXEC))
-    except OSError:
-        return False
-    return True
-
-
 def find_executable_dir() -> Path | None:
     """Return a directory in which this user can create and run temporary programs."""
     for directory in *map(Path, ("/tmp", "/var/tmp", "/dev/shm")), find_existing(cache_dir()):
@@ -105,55 +91,5 @@ def check_processor() -> Check:
     """Check the architecture. All other probes assume x86_64."""
     if (machine := platform.machine()) == "x86_64":
         return passed("processor", Need.RUN, machine)
-    problem = f"the processor is {machine}, and User-Mode Linux runs only on x86_64"
+    problem = f"the processor is {machine}, and virtual nodes run only on x86_64"
     return failed("processor", Need.RUN, problem, "use an x86_64 machine or CI runner")
-
-
-def _check_memory_files() -> Check:
-    try:
-        with os.fdopen(memfd_create("probe"), "r+b") as file:
-            file.truncate(mmap.PAGESIZE)
-            protection = mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC
-            mmap.mmap(file.fileno(), mmap.PAGESIZE, prot=protection).close()
-    except OSError as error:
-        problem = f"a node's memory is a memfd, which cannot be made executable: {error.strerror}"
-        remedy = (
-            "allow executable memfds in the security policy, such as SELinux or "
-            "MemoryDenyWriteExecute="
-        )
-        return failed("memory files", Need.RUN, problem, remedy)
-    if not (has_executable_memfd() or find_executable_dir()):
-        problem = "a node must run a temporary program, but neither a memfd nor /tmp is executable"
-        return failed("memory files", Need.RUN, problem, "mount /tmp without noexec")
-    return passed("memory files", Need.RUN, "the nodes may run code from files in memory")
-
-
-def check_ptrace(*, required: bool) -> Check:
-    """Check for ptrace, which only ptrace mode and hosts without seccomp need."""
-    need = Need.RUN if required else Need.EXTRA
-    if failure := try_ptrace():
-        problem = f"this host forbids ptrace ({failure}), which `--guarded` needs"
-        remedy = ALLOW.format("ptrace") + ", and set kernel.yama.ptrace_scope to 0 or 1"
-        return failed("ptrace", need, problem, remedy, required=required)
-    return passed("ptrace", need, "allowed")
-
-
-def _check_seccomp(cpus: int) -> Check:
-    if not (failure := try_seccomp()):
-        return passed("seccomp", Need.RUN, "allowed")
-    problem = f"UML's seccomp mode does not work on this host ({failure})"
-    remedy = ALLOW.format("seccomp, close_range (Linux 5.9) and ptrace")
-    if cpus > 1:
-        problem += ", and a node with several CPUs needs it"
-        return failed("seccomp", Need.RUN, problem, f"use `--cpus 1`, or {remedy}")
-    if other := try_ptrace():
-        problem += f", nor does its ptrace mode ({other}); a node needs one of the two"
-        return failed("seccomp", Need.RUN, problem, remedy)
-    problem += ", so nodes use ptrace, which is slower"
-    return failed("seccomp", Need.RUN, problem, remedy, required=False)
-
-
-def examine_kernel(*, guarded: bool = False, cpus: int = 1) -> Iterator[Check]:
-    """Check that the host's kernel lets UML run with these settings."""
-    yield _check_memory_files()
-    yield check_ptrace(required=True) if guarded else _check_seccomp(cpus)

@@ -15,17 +15,18 @@ from ssi.common.errors import SsiError
 from ssi.common.logfile import read_tail
 from ssi.common.wire import Value
 from ssi.host.blocking import run_blocking
-from ssi.host.build.oneoff import DONE, PREFIX, Boot, boot_once
+from ssi.host.build.oneoff import DONE, PREFIX, boot_once
 from ssi.host.build.options import Report
 from ssi.host.build.plan import ensure, explain_stale
 from ssi.host.build.virtiofsd import VIRTIOFSD, virtiofsd_argv
 from ssi.host.checks import Check, failed, passed
 from ssi.host.net.switch import Switch
 from ssi.host.net.uplink import check_uplink
+from ssi.host.nodes.specs import Boot, Disk
+from ssi.host.nodes.virtiofs import serving
 from ssi.host.packages import Need
 from ssi.host.paths import SHIPPED, cache_dir, name_directories, using_directories
 from ssi.host.probes import find_executable_dir
-from ssi.host.uml.virtiofs import serving
 from ssi.host.volume import Volume
 
 MEMORY_MIB = 160
@@ -35,8 +36,9 @@ WORD = "hello"
 
 SCRIPT = f"""\
 exec >/dev/console 2>&1
-echo '{PREFIX}{DONE}' >/proc/mconsole
-grep -q virtio_uml /proc/cmdline || exit 0
+echo '{PREFIX}{DONE}' >"${{SSI_REPORTS}}"
+"""
+WITH_VOLUME = """\
 mount -t virtiofs host0 /sysroot
 cp /sysroot/sent /sysroot/returned
 """
@@ -88,14 +90,21 @@ def try_uplink(*, required: bool) -> Check:
     return passed("uplink", need, "forwards a published port")
 
 
-def _boot(trial: Trial, directory: Path, devices: Sequence[str]) -> str:
+def _boot(trial: Trial, directory: Path, volumes: Sequence[Path]) -> str:
     """Return why the kernel has not run the script, or an empty string."""
     script, log = directory / "script", directory / "console"
-    script.write_bytes(SCRIPT.encode().ljust(BLOCK, b"\0"))
-    # maintain-root reads the second disk, and a kernel complains if it lacks the first.
-    files = {"initrd": trial.ramdisk, "ubd0r": script, "ubd1r": script}
-    extra = [*devices, *(["seccomp=off"] if trial.guarded else [])]
-    boot = Boot(trial.kernel, "/sbin/maintain-root", files, MEMORY_MIB, DEADLINE_S, extra)
+    script.write_bytes((SCRIPT + WITH_VOLUME * len(volumes)).encode().ljust(BLOCK, b"\0"))
+    boot = Boot(
+        trial.kernel,
+        trial.ramdisk,
+        "/sbin/maintain-root",
+        # maintain-root reads the second disk.
+        2 * [Disk(script, is_read_only=True)],
+        MEMORY_MIB,
+        DEADLINE_S,
+        volumes=volumes,
+        guarded=trial.guarded,
+    )
     failure = boot_once(boot, log, lambda _: None)
     return failure and f"{failure}: {_summarize(log)}"
 
@@ -105,8 +114,8 @@ async def _boot_with_volume(trial: Trial, directory: Path, virtiofsd: Sequence[s
     volume.source.mkdir()
     (volume.source / "sent").write_text(WORD)
     with (directory / "virtiofsd").open("wb") as log:
-        async with serving(virtiofsd, volume, 0, directory / "socket", log) as (_, device):
-            return await asyncio.to_thread(_boot, trial, directory, [device])
+        async with serving(virtiofsd, volume, 0, directory / "socket", log):
+            return await asyncio.to_thread(_boot, trial, directory, [directory / "socket"])
 
 
 def _summarize(log: Path) -> str:

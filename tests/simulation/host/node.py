@@ -8,9 +8,9 @@ from simulation.host.locks import TICK_S, Locks
 from simulation.host.wires import Line
 from ssi.common import hostmessages as messages
 from ssi.common.nodes import FEW
+from ssi.host.nodes.activity import Activity, Doing
+from ssi.host.nodes.node import VirtualNode
 from ssi.host.remote.placement import MAIN
-from ssi.host.uml.activity import Activity, Doing
-from ssi.host.uml.node import VirtualNode
 
 UNMOUNT_S = 15
 

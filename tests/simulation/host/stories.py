@@ -8,8 +8,8 @@ from simulation.host.wires import Line
 from ssi.common.hostmessages import Dying
 from ssi.common.nodes import FEW
 from ssi.host.cluster.requests import Add, AddOn, Pause, Remove, Start, Steer, Stop
+from ssi.host.nodes.activity import Doing
 from ssi.host.remote.placement import MAIN
-from ssi.host.uml.activity import Doing
 
 logger = logging.getLogger(__name__)
 

@@ -21,7 +21,7 @@ from ssi.host.cluster.supervisor.decisions.member import Stage
 from ssi.host.cluster.supervisor.decisions.starting import BOOT_EACH_S, BOOT_S
 from ssi.host.cluster.supervisor.decisions.state import FenceStep, StartStep
 from ssi.host.cluster.supervisor.pausing import DEBUGGER
-from ssi.host.uml.activity import Doing
+from ssi.host.nodes.activity import Doing
 
 SEEDS = range(3)
 FAR = {3: "a", 4: "a", 5: "b"}

@@ -18,9 +18,10 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
 from ssi.host.build import cpio
-from ssi.host.build.oneoff import Boot, boot_once, render_tail
+from ssi.host.build.oneoff import boot_once, render_tail
 from ssi.host.build.plan import full_disk
 from ssi.host.disk import make_blank
+from ssi.host.nodes.specs import Boot, Disk
 
 INIT = Path(__file__).with_name("builder.sh")
 HOME = "/.build"
@@ -94,27 +95,30 @@ def run_job(
     on_phase: Callable[[str], None] = lambda _: None,
 ) -> str:
     """Write the job's result to `target`; return the console's output, or raise BuildError."""
-    files = {name: scratch / name for name in ("initrd", "ubd0", "ubd1")}
-    with files["initrd"].open("wb") as file:
+    ramdisk, result, swap = (scratch / name for name in ("ramdisk", "result", "swap"))
+    with ramdisk.open("wb") as file:
         cpio.write_in_order(_list_files(job), file)
-    for disk in "ubd0", "ubd1":
-        make_blank(files[disk], job.room)
+    for path in result, swap:
+        make_blank(path, job.room)
+    disks = [Disk(result), Disk(swap)]
     if job.data:
-        files["ubd2r"] = job.data
+        disks.append(Disk(job.data, is_read_only=True))
 
     def hear(text: str) -> None:
         if text.startswith(SIZE):
-            os.truncate(files["ubd0"], int(text.removeprefix(SIZE)))
+            os.truncate(result, int(text.removeprefix(SIZE)))
         else:
             on_phase(text)
 
     log = target.with_name("console.log")
     deadline_s = DEADLINE_S + job.room / SLOWEST
     # The default, ramfs, has no extended attributes, and cannot swap.
-    boot = Boot(kernel, f"{HOME}/init", files, MEMORY_MIB, deadline_s, ["rootfstype=tmpfs"])
+    boot = Boot(
+        kernel, ramdisk, f"{HOME}/init", disks, MEMORY_MIB, deadline_s, ["rootfstype=tmpfs"]
+    )
     if trouble := boot_once(boot, log, hear):
         if shutil.disk_usage(scratch).free < 1 << 20:
             raise full_disk(scratch)
         raise BuildError(f"{trouble}{render_tail(log)}", hint=f"the full output is in {log}")
-    files["ubd0"].replace(target)
+    result.replace(target)
     return log.read_text(errors="replace")

@@ -1,14 +1,15 @@
 #!/bin/sh
 # SPDX-License-Identifier: GPL-2.0-or-later
-# The init program of the builder (builder.py). It runs /.build/job, whose result goes to /dev/ubda.
-# /dev/ubdb is the swap, and /dev/ubdc, if present, a tar for /.build.
+# The init program of the builder (builder.py). It runs /.build/job, whose result goes to the first
+# disk. The second disk is the swap, and the third, if present, a tar for /.build.
 # shellcheck disable=SC2317,SC2329 # the job calls the functions
 
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C.UTF-8
-unset TERM
+result=${SSI_DISK}a swap=${SSI_DISK}b data=${SSI_DISK}c reports=$SSI_REPORTS
+unset TERM SSI_DISK SSI_REPORTS
 umask 022
 
-say() { echo "$*"; echo "ssi-install: $*" >/proc/mconsole; }
+say() { echo "$*"; echo "ssi-install: $*" >"$reports"; }
 end() {
     say "$@"
     echo o >/proc/sysrq-trigger && sleep 10
@@ -29,15 +30,15 @@ ln -s fd/0 /dev/stdin
 ln -s fd/1 /dev/stdout
 ln -s fd/2 /dev/stderr
 
-attempt "making the swap" mkswap -q /dev/ubdb
-attempt "using the swap" swapon /dev/ubdb
+attempt "making the swap" mkswap -q "$swap"
+attempt "using the swap" swapon "$swap"
 attempt "enlarging the root" mount -o remount,size=0,nr_inodes=0 rootfs /
-[ ! -e /dev/ubdc ] || attempt "unpacking the data" tar -xmf /dev/ubdc -b 2048 -C /.build
+[ ! -e "$data" ] || attempt "unpacking the data" tar -xmf "$data" -b 2048 -C /.build
 
-exec 9>/dev/ubda </dev/null
+exec 9>"$result" </dev/null
 # shellcheck source=/dev/null
 . /.build/job
 # Unlike sync, this does not wait for the host's disk.
-attempt "writing the result" blockdev --flushbufs /dev/ubda
+attempt "writing the result" blockdev --flushbufs "$result"
 say size "$(sed -n 's/^pos:\s*//p' /proc/$$/fdinfo/9)"
 end installed

@@ -21,7 +21,7 @@ from ssi.common.errors import BuildError
 from ssi.common.wire import Value
 from ssi.host.build.plan import HostError, full_disk, held_locks
 from ssi.host.paths import cache_dir, name_directories, using_directories
-from ssi.host.uml.process import group_members, reap_group
+from ssi.host.processes import group_members, reap_group
 
 PACKAGES = {
     "ar": "binutils",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The installer: a UML kernel that fills a root image, or upgrades our own files on a root disk.
+"""The installer: a kernel that fills a root image, or upgrades our own files on a root disk.
 
 It unpacks tar archives with their UIDs, devices and capabilities, and needs no privileges on the
 host.
@@ -15,8 +15,9 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 from ssi.common.hostmessages import PROTOCOL_VERSION
 from ssi.common.wire import Value
-from ssi.host.build.oneoff import Boot, boot_once, render_tail
+from ssi.host.build.oneoff import boot_once, render_tail
 from ssi.host.build.plan import full_disk, read_record
+from ssi.host.nodes.specs import Boot, Disk
 
 DEADLINE_S = 300.0
 MEMORY_MIB = 512
@@ -44,13 +45,15 @@ class Installation(Value):
 
 def describe_boot(spec: Installation) -> Boot:
     """Return the installer's kernel and its files. The tars are attached as read-only disks."""
-    files = {"initrd": spec.ramdisk, "ubd0": spec.disk, "ubd1r": spec.software}
+    disks = [Disk(spec.disk), Disk(spec.software, is_read_only=True)]
     extra = []
     if spec.userland:
-        files["ubd2r"] = spec.userland
+        disks.append(Disk(spec.userland, is_read_only=True))
         extra = ["ssi.table=ssi:root", f"ssi.journals={JOURNALS}", f"ssi.journal_mib={JOURNAL_MIB}"]
     deadline_s = DEADLINE_S + (spec.userland or spec.software).stat().st_size / SLOWEST
-    return Boot(spec.kernel, "/sbin/install-root", files, MEMORY_MIB, deadline_s, extra)
+    return Boot(
+        spec.kernel, spec.ramdisk, "/sbin/install-root", disks, MEMORY_MIB, deadline_s, extra
+    )
 
 
 def _name_version(software: Path) -> bytes:

@@ -28,9 +28,10 @@ def parse_config(text: str) -> dict[str, str]:
     return options
 
 
-def list_fragments() -> list[Path]:
-    """Return the fragments, in the order in which they are merged."""
-    return sorted(FRAGMENTS.glob("*.config"))
+def list_fragments(driver: str = "") -> list[Path]:
+    """Return the fragments of all kernels, and that of a driver's kernel."""
+    own = [FRAGMENTS / f"drivers/{driver}.config"] if driver else []
+    return [*sorted(FRAGMENTS.glob("*.config")), *own]
 
 
 def merge_fragments(fragments: Iterable[Path]) -> dict[str, str]:
@@ -63,6 +64,6 @@ def check_survival(wanted: Mapping[str, str], config: Path) -> None:
         raise BuildError(
             f"the kernel's configuration lost {', '.join(lost)}",
             hint="a dependency is missing, or the option has another name in this version of "
-            "Linux: search for it with / in `make ARCH=um menuconfig`, and correct "
+            "Linux: search for it with / in `make menuconfig`, and correct "
             "image/kernel/*.config",
         )

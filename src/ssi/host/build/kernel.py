@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Builds the virtual nodes' kernel: User-Mode Linux with our patches and configuration."""
+"""Builds a driver's kernel for virtual nodes, with our patches and configuration."""
 
 from __future__ import annotations
 
@@ -21,15 +21,12 @@ from ssi.host.build.releases import find_version
 from ssi.host.build.remembered import VIRTUAL, recall_source
 from ssi.host.build.source import HEADERS_IN_TREE, source_inputs, use_sources
 from ssi.host.disk import copy_disk
+from ssi.host.drivers import DEFAULT, find_driver
+from ssi.host.nodes.backtrace import name_lines, name_symbols
+from ssi.host.nodes.driver import Driver
 from ssi.host.paths import TOP, cache_dir
-from ssi.host.uml.backtrace import name_lines, name_symbols
 
 TOOLS = ("make", "gcc", "ld", "ar", "strip", "flex", "bison", "bc", "perl", "patch")
-
-FILE = "kernel/linux"
-
-OBJECTS = 1200
-"""The approximate number of object files in a complete build."""
 
 TIMESTAMP = "Thu Jan  1 00:00:00 UTC 1970"
 """A fixed date for the kernel's banner, so that builds of the same sources are identical."""
@@ -43,7 +40,7 @@ LINES, TYPES = "-g1", "-g2"
 """The debug information for a backtrace, and that for gdb. Both give the same code."""
 
 
-def make_command(tree: Path, *words: str, arch: str = "um", debug: str = "") -> Command:
+def make_command(tree: Path, *words: str, arch: str, debug: str = "") -> Command:
     """Return the command that makes a target of the kernel's tree."""
     jobs = f"-j{len(os.sched_getaffinity(0))}"
     return Command(
@@ -96,30 +93,33 @@ def compile_tree(tree: Path, make: Command, total: int, report: Report) -> None:
     _drop_precompiled(tree)
 
 
-def _configure(tree: Path) -> None:
-    wanted = kconfig.merge_fragments(kconfig.list_fragments())
+def _configure(tree: Path, driver: Driver) -> None:
+    wanted = kconfig.merge_fragments(kconfig.list_fragments(driver.name))
     fragment = tree / "ssi.config"
     fragment.write_text(kconfig.render_config(wanted))
     config = tree / ".config"
     before = config.read_bytes() if config.exists() else b""
     times = config.stat() if config.exists() else None
-    run(make_command(tree, f"KCONFIG_ALLCONFIG={fragment}", "allnoconfig"))
+    run(make_command(tree, f"KCONFIG_ALLCONFIG={fragment}", "allnoconfig", arch=driver.build.arch))
     kconfig.check_survival(wanted, config)
     if times and config.read_bytes() == before:
         # make compares times: an unchanged .config must not look new.
         os.utime(config, ns=(times.st_atime_ns, times.st_mtime_ns))
 
 
-def _make_linux(debug: str, report: Report, tree: Path) -> Path:
-    """Return the unstripped kernel."""
+def _make_linux(driver: Driver, debug: str, report: Report, tree: Path) -> Path:
+    """Compile the kernel in `tree`, and return the tree."""
+    build = driver.build
     report.step("configure the kernel")
-    _configure(tree)
+    _configure(tree, driver)
     report.step(f"compile Linux {read_kernel_version(tree)}")
     # Only make knows how many objects of a complete build are stale: at most all.
-    total = OBJECTS if (tree / "linux").exists() else OBJECTS - _count_objects(tree)
+    total = build.objects - (0 if (tree / build.unstripped).exists() else _count_objects(tree))
     remove(tree / "vmlinux.unstripped")  # make does not notice a changed linker script
-    compile_tree(tree, make_command(tree, "linux", debug=debug), total, report)
-    return tree / "linux"
+    compile_tree(
+        tree, make_command(tree, build.target, arch=build.arch, debug=debug), total, report
+    )
+    return tree
 
 
 def _count_objects(tree: Path) -> int:
@@ -156,7 +156,10 @@ def find_source(kernel: Path, report: Report) -> Path:
     """Return the package, tarball or tree of the Linux from which `kernel` was built."""
     if source := recall_source(VIRTUAL):
         return source
-    return find_version(run(Command([kernel, "--version"])).strip(), report)
+    try:
+        return find_version(find_driver(kernel).read_version(kernel), report)
+    except OSError as error:
+        raise BuildError(f"the version of {kernel} is unknown: {error}") from error
 
 
 def lacks_types(kernel: Path) -> bool:
@@ -164,18 +167,24 @@ def lacks_types(kernel: Path) -> bool:
     return name_lines(kernel).exists() and not name_symbols(kernel).exists()
 
 
+def _make_types_dir(driver: Driver) -> Path:
+    return make_work_dir(os.fspath(Path(driver.build.file).with_name("types")))
+
+
 def add_types(kernel: Path, report: Report) -> None:
     """Compile `kernel` again with all debug information, unless that exists already."""
-    with explain_disk(cache_dir()), locked(FILE, report):
+    driver = find_driver(kernel)
+    with explain_disk(cache_dir()), locked(driver.build.file, report):
         if not lacks_types(kernel):
             return
         hint = "run `ssi build kernel --force` and boot the node again, or use `ssi gdb --lines`"
-        if reason := explain_stale(kernel_artifact(recall_source(VIRTUAL))):
+        if reason := explain_stale(kernel_artifact(recall_source(VIRTUAL), driver)):
             raise BuildError(f"the kernel is out of date: {reason}", hint=hint)
         require_tools(*TOOLS)
-        work, make = make_work_dir("kernel/types"), functools.partial(_make_linux, TYPES, report)
-        linux = use_sources(work, find_source(kernel, report), report, make)
-        if _read_code(linux, work) != _read_code(kernel, work):
+        work, make = _make_types_dir(driver), functools.partial(_make_linux, driver, TYPES, report)
+        tree = use_sources(work, find_source(kernel, report), report, make)
+        linux = tree / driver.build.unstripped
+        if _read_code(linux, work) != _read_code(name_lines(kernel), work):
             raise BuildError(
                 "this kernel was built from other sources, or with another compiler", hint=hint
             )
@@ -184,28 +193,33 @@ def add_types(kernel: Path, report: Report) -> None:
 
 def fetch_sources(kernel: Path, report: Report) -> Path:
     """Return the patched sources without building them, for debugging a prebuilt kernel."""
-    with explain_disk(cache_dir()), locked(FILE, report):
-        work = make_work_dir("kernel/types")
+    driver = find_driver(kernel)
+    with explain_disk(cache_dir()), locked(driver.build.file, report):
+        work = _make_types_dir(driver)
         return use_sources(work, find_source(kernel, report), report, lambda tree: tree)
 
 
-def kernel_artifact(source: Path | None) -> Artifact:
-    """Return the artifact of the kernel from `source`, or from Debian's sources."""
+def kernel_artifact(source: Path | None, driver: Driver = DEFAULT) -> Artifact:
+    """Return the artifact of a driver's kernel from `source`, or from Debian's sources."""
+    plan = driver.build
 
     def build(work: Path, report: Report) -> Path:
         require_tools(*TOOLS)
-        linux = use_sources(work, source, report, functools.partial(_make_linux, LINES, report))
-        _keep_lines(linux, cache_dir() / "images" / FILE)
-        return _strip(linux, work / "linux")
+        make = functools.partial(_make_linux, driver, LINES, report)
+        tree = use_sources(work, source, report, make)
+        _keep_lines(tree / plan.unstripped, cache_dir() / "images" / plan.file)
+        if plan.image:
+            return Path(shutil.copy(tree / plan.image, work))
+        return _strip(tree / plan.unstripped, work / "linux")
 
     own = Path(__file__).parent
     inputs = {
-        **digest_files(kconfig.list_fragments(), TOP),
+        **digest_files(kconfig.list_fragments(driver.name), TOP),
         **source_inputs(source),
         **digest_files([own / "kernel.py", own / "kconfig.py", own / "patches.py"], TOP),
         "compiler": _read_compiler(),
     }
-    return Artifact("kernel", FILE, inputs, build)
+    return Artifact(plan.name, plan.file, inputs, build)
 
 
 def _read_compiler() -> str:

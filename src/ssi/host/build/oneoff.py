@@ -1,45 +1,28 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Boots a UML kernel, without a network, for one step of a build.
+"""Boots a kernel without a network, for a step of a build or for work on a stopped cluster.
 
-Inside that kernel we are root, so the step needs no privilege and no namespace on the host. Its
-init program reports by writing lines that begin with PREFIX to /proc/mconsole.
+Inside that kernel we are root, so the job needs no privilege and no namespace on the host. Its init
+program reports by writing lines that begin with PREFIX to $SSI_REPORTS.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from ssi.common.wire import Value
 from ssi.host.blocking import run_blocking
 from ssi.host.build.plan import held_locks
+from ssi.host.drivers import find_driver
+from ssi.host.nodes.specs import Boot
 from ssi.host.paths import is_plain
-from ssi.host.uml.cmdline import DELAY_LOOP, KernelSpec, kernel_argv
-from ssi.host.uml.cpus import Cpus
-from ssi.host.uml.links import PlainLinks
-from ssi.host.uml.notify import Notification, NotificationKind, NotifySocket
-from ssi.host.uml.process import UmlProcess
 
 PREFIX = "ssi-install: "
 DONE = "installed"
 TAIL_LINES = 15
 SHORT = 60
 """The maximum length of the sockets' directory; a socket's path is limited to 107 bytes."""
-
-
-class Boot(Value):
-    """The parameters of one boot: the kernel, its files, its memory and its deadline."""
-
-    kernel: Path
-    init: str
-    files: Mapping[str, Path]
-    """The files by kernel parameter, such as `initrd`, `ubd0`, or `ubd1r` for a read-only disk."""
-    memory_mib: int
-    deadline_s: float
-    extra: Sequence[str] = ()
 
 
 class Reports:
@@ -50,80 +33,49 @@ class Reports:
         self.done = False
         self.trouble = ""
 
-    def take(self, notification: Notification) -> None:
-        """Record a notification from the kernel."""
-        if notification.kind in {NotificationKind.PANIC, NotificationKind.HANG}:
-            self.trouble = self.trouble or f"the kernel stopped: {notification.text}"
-        elif notification.text == f"{PREFIX}{DONE}":
+    def take(self, line: str) -> None:
+        """Record a line from the init program."""
+        if line == f"{PREFIX}{DONE}":
             self.done = True
-        elif notification.text.startswith(f"{PREFIX}failed: "):
-            self.trouble = notification.text.removeprefix(PREFIX)
-        elif notification.text.startswith(PREFIX):
-            self._on_phase(notification.text.removeprefix(PREFIX))
+        elif line.startswith(f"{PREFIX}failed: "):
+            self.trouble = line.removeprefix(PREFIX)
+        elif line.startswith(PREFIX):
+            self._on_phase(line.removeprefix(PREFIX))
 
 
-def boot_argv(boot: Boot, directory: Path, links: PlainLinks) -> list[str]:
-    """Return the command that runs the kernel, with its sockets in `directory`."""
-    files = [f"{name}={links.name(path, name)}" for name, path in boot.files.items()]
-    kernel = KernelSpec(
-        kernel=boot.kernel,
-        memory_mib=boot.memory_mib,
-        umid="install",
-        uml_dir=directory,
-        boot=[*files, f"rdinit={boot.init}"],
-        notify=directory / "notify",
-        extra=[DELAY_LOOP, *boot.extra],
-    )
-    return kernel_argv(kernel)
+def run_kernel(
+    boot: Boot, log: Path, held: Sequence[int], on_report: Callable[[str], None] = lambda _: None
+) -> str:
+    """Run the kernel until it exits; return the failure of the kernel itself, or an empty string.
 
+    The console goes to `log`, and the kernel keeps the descriptors `held` open.
+    """
+    driver = find_driver(boot.kernel)
 
-async def _wait_on_one_cpu(process: UmlProcess) -> None:
-    """Wait for the kernel to exit. Like a node, it runs much faster when bound to one CPU."""
-    cpus = Cpus()
-    with cpus.binding(0, process.group):
-        watching = asyncio.create_task(cpus.watch())
+    async def run(directory: Path) -> str:
         try:
-            await process.wait()
-        finally:
-            watching.cancel()
-            await asyncio.wait([watching])
-
-
-async def _run(boot: Boot, directory: Path, log: Path, reports: Reports) -> str:
-    """Run the kernel; return the failure of the process itself, or an empty string."""
-    notify = NotifySocket(directory / "notify")
-    notify.on_notification = reports.take
-    with (
-        contextlib.closing(notify),
-        log.open("wb") as file,
-        PlainLinks(directory / "file") as links,
-    ):
-        argv = boot_argv(boot, directory, links)
-        process = await UmlProcess.start(argv, pass_fds=held_locks.get(), log=file)
-        try:
-            async with asyncio.timeout(boot.deadline_s):
-                await _wait_on_one_cpu(process)
+            with log.open("wb") as file:
+                async with asyncio.timeout(boot.deadline_s):
+                    panic = await driver.run_once(boot, directory, file, held, on_report)
         except TimeoutError:
             return f"the kernel was not ready within {boot.deadline_s:.0f} s"
-        finally:
-            await process.kill()
-        # The last notifications may still be in the socket.
-        await asyncio.sleep(0)
-    return ""
+        return panic and f"the kernel stopped: {panic}"
 
-
-def boot_once(boot: Boot, log: Path, on_phase: Callable[[str], None]) -> str:
-    """Run the kernel until it exits; return why the step has failed, or an empty string.
-
-    The console goes to `log`, and `on_phase` gets each other report.
-    """
     base = tempfile.gettempdir()
     fits = is_plain(base) and len(base) < SHORT
-    reports = Reports(on_phase)
     with tempfile.TemporaryDirectory(
         prefix="ssi-install-", dir=base if fits else "/tmp", ignore_cleanup_errors=True
     ) as directory:
-        trouble = run_blocking(_run(boot, Path(directory), log, reports))
+        return run_blocking(run(Path(directory)))
+
+
+def boot_once(boot: Boot, log: Path, on_phase: Callable[[str], None]) -> str:
+    """Run a step of a build; return why it has failed, or an empty string.
+
+    The console goes to `log`, and `on_phase` gets each other report.
+    """
+    reports = Reports(on_phase)
+    trouble = run_kernel(boot, log, held_locks.get(), reports.take)
     if reports.done:
         return ""
     return reports.trouble or trouble or "the kernel exited without a message"

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
-from ssi.host import probes
+from ssi.host import drivers, probes
 from ssi.host.build import builder, installer
 from ssi.host.build.mirrors import find_mirror
 from ssi.host.capacity import Demand, examine_disks, examine_limits
@@ -131,6 +131,6 @@ def require_build(build: PendingBuild) -> None:
     require([probes.check_processor()])
     require(examine_limits(demand := estimate_build(build)))
     if build.made & IN_A_KERNEL:
-        require(probes.examine_kernel())
+        require(drivers.DEFAULT.examine_host())
     require(examine_disks(demand))
     require(_examine_sources(build))

@@ -14,8 +14,8 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 from ssi.host.build.options import Report
 from ssi.host.build.plan import Artifact, read_record, remove, staged
+from ssi.host.nodes.backtrace import name_lines, name_symbols
 from ssi.host.paths import SHIPPED
-from ssi.host.uml.backtrace import name_lines, name_symbols
 
 PACKAGE = "the package's file"
 

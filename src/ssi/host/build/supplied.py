@@ -23,8 +23,8 @@ from ssi.host.build.digest import digest_file, digest_text, sum_file
 from ssi.host.build.options import Report
 from ssi.host.build.plan import Artifact, ensure, explain_disk, explain_stale, make_work_dir
 from ssi.host.build.shipped import adopt, decompress, list_portable_inputs
+from ssi.host.nodes.backtrace import name_symbols
 from ssi.host.paths import SHIPPED, cache_dir
-from ssi.host.uml.backtrace import name_symbols
 
 SUMS = "SHA256SUMS"
 SYMBOLS = ".debug"

@@ -27,7 +27,7 @@ import sys
 from ssi.host.cluster.disks.changes import merge_changes
 from ssi.host.cluster.disks.mirror import merge_mirror_disks
 from ssi.host.cluster.spec import ABANDONED, ClusterPlace, remove_runtime
-from ssi.host.uml.process import become_subreaper, end_descendants
+from ssi.host.processes import become_subreaper, end_descendants
 
 
 def main() -> int:

@@ -16,7 +16,9 @@ from typing import Any
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.wire import Value
+from ssi.host import drivers
 from ssi.host.cluster.kinds import SINGLE_IMAGE, ClusterKind, choose_kind
+from ssi.host.nodes.driver import Driver
 from ssi.host.paths import make_own, runtime_dir, state_dir
 
 FIRST_ID = 10001
@@ -78,6 +80,10 @@ class ClusterSpec(Value):
         """Return this spec with the fields that the option `separate` gives."""
         kind = choose_kind(separate=separate)
         return dataclasses.replace(self, kind=kind, warns_of_bypass=separate is None)
+
+    def choose_driver(self) -> Driver:
+        """Return the driver that runs the nodes."""
+        return drivers.DEFAULT
 
     @property
     def is_durable(self) -> bool:
@@ -164,6 +170,11 @@ class ClusterPlace:
         return self.runtime / "control"
 
     @property
+    def sockets(self) -> Path:
+        """The directory for the sockets of the driver and of the volumes' servers."""
+        return self.runtime / "nodes"
+
+    @property
     def groups(self) -> Path:
         """The nodes' process groups, one per line, for `ssi clean`."""
         return self.runtime / "groups"
@@ -188,6 +199,11 @@ class ClusterPlace:
         spec = self.read_spec()
         return spec.kind if spec else SINGLE_IMAGE
 
+    def read_driver(self) -> Driver:
+        """Return the driver of the last start; the default driver if `read_spec` finds none."""
+        spec = self.read_spec()
+        return spec.choose_driver() if spec else drivers.DEFAULT
+
     def data(self, node: int) -> Path:
         """Return a node's data disk."""
         return self.state / f"data_{node}.img"
@@ -198,9 +214,9 @@ class ClusterPlace:
     def console_log(self, node: int) -> Path:
         return self.logs / f"node{node}.console"
 
-    def uml_log(self, node: int) -> Path:
-        """Return the log of the UML process's own output: before the console, and on failure."""
-        return self.logs / f"node{node}.uml"
+    def driver_log(self, node: int) -> Path:
+        """Return the log of the driver's own output: before the console, and on failure."""
+        return self.logs / f"node{node}.driver"
 
     def node_log(self, node: int) -> Path:
         """Return the log of the node's daemons, which is kept when the node dies."""
@@ -215,7 +231,7 @@ def make_runtime(place: ClusterPlace) -> None:
     """Recreate the run-time directory. The caller holds the lock, and has killed the nodes."""
     remove_runtime(place)
     make_own(place.runtime.parent, "XDG_RUNTIME_DIR")
-    (place.runtime / "uml").mkdir(parents=True, mode=0o700)
+    place.sockets.mkdir(parents=True, mode=0o700)
     place.runtime_link.symlink_to(place.runtime)
 
 

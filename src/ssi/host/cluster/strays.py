@@ -12,12 +12,10 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.host.cluster.liveness import is_alive
 from ssi.host.cluster.spec import ClusterPlace, list_running
-from ssi.host.uml.process import group_members, list_host_pids, read_proc, send_kill
+from ssi.host.drivers import DRIVERS
+from ssi.host.processes import group_members, list_host_pids, read_proc, send_kill
 
 ENDS_WITHIN_S = 10.0
-
-STUB = "uml-userspace"
-"""Name of the processes that run a node's programs for its kernel; they have no command line."""
 
 
 def end_strays(place: ClusterPlace) -> Iterator[int]:
@@ -52,9 +50,10 @@ def _read_groups(place: ClusterPlace) -> set[int]:
 def _find_kernels(root: Path) -> set[int]:
     """Return the process groups of the kernels that have `root` open, recorded or not."""
     groups = set()
-    for pid in find_holders(root, "ubd0c="):
-        with contextlib.suppress(ProcessLookupError):
-            groups.add(os.getpgid(pid))
+    for driver in DRIVERS:
+        for pid in find_holders(root, driver.disk_marker):
+            with contextlib.suppress(ProcessLookupError):
+                groups.add(os.getpgid(pid))
     return groups
 
 
@@ -66,10 +65,7 @@ def _is_of(group: int, place: ClusterPlace) -> bool:
     members = group_members(group)
     if not members or not all(_is_ours(pid, group) for pid in members):
         return False
-    if any(f"uml_dir={place.runtime}/" in read_proc(pid, "cmdline") for pid in members):
-        return True
-    # The kernel's own processes may be dead while its stub processes remain.
-    return group not in members and all(read_proc(pid, "comm").strip() == STUB for pid in members)
+    return any(driver.is_stray(group, members, place.runtime) for driver in DRIVERS)
 
 
 def _is_ours(pid: int, session: int) -> bool:

@@ -17,7 +17,7 @@ from ssi.common.wire import Value
 from ssi.host.build import native
 from ssi.host.net.published import LOOPBACK, Published
 from ssi.host.net.switch import PortKind, Switch, SwitchLost, SwitchPort
-from ssi.host.uml.process import send_kill
+from ssi.host.processes import send_kill
 
 START_DEADLINE_S = 30
 

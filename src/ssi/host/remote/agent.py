@@ -16,10 +16,17 @@ from ssi.common.errors import SsiError
 from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher
 from ssi.common.wire import Message
+from ssi.host import drivers
+from ssi.host.build import native
 from ssi.host.capacity import check_room
 from ssi.host.checks import require
 from ssi.host.net.switch import Network, PortKind, Switch
-from ssi.host.probes import examine_kernel, try_command
+from ssi.host.nodes.console import BEHIND
+from ssi.host.nodes.driver import Runner
+from ssi.host.nodes.node import Attachments, VirtualNode
+from ssi.host.nodes.specs import NodeSpec
+from ssi.host.probes import try_command
+from ssi.host.processes import send_kill
 from ssi.host.remote import store
 from ssi.host.remote.messages import (
     PIECE_BYTES,
@@ -40,26 +47,19 @@ from ssi.host.remote.messages import (
     converse,
     relay,
 )
-from ssi.host.uml.cmdline import NodeSpec
-from ssi.host.uml.console import BEHIND
-from ssi.host.uml.cpus import Cpus
-from ssi.host.uml.node import VirtualNode, run_node
-from ssi.host.uml.pauses import Pauses
-from ssi.host.uml.process import send_kill
 
 
 class Agent:
     """Carries out one supervisor's requests. A cleanup process kills what it leaves behind."""
 
     _switch: Switch
-    _cpus: Cpus
+    _runner: Runner
 
     def __init__(self, link: Line, directory: Path, group: asyncio.TaskGroup) -> None:
         self._link = link
         self._directory = directory
         self._group = group
         self._nodes: dict[int, VirtualNode] = {}
-        self._pauses = Pauses()
         self._pieces: list[bytes] = []
         self._requests = Dispatcher[[], Awaitable[Message | None]]()
         self._requests.on(CheckHost, self._check)
@@ -109,14 +109,15 @@ class Agent:
     async def _set_paused(self, request: SetPaused) -> None:
         if request.paused:
             kernels = [node.process.group for node in self._nodes.values()]
-            await self._pauses.begin(kernels, guarded=request.guarded)
+            await self._runner.pause(kernels, guarded=request.guarded)
         else:
-            self._pauses.end()
+            await self._runner.resume()
 
     async def _check(self, request: CheckHost) -> Message:
         self._pieces.clear()
         check_room(request.nodes, len(self._nodes))
-        await asyncio.to_thread(require, examine_kernel(guarded=request.guarded, cpus=request.cpus))
+        checks = drivers.DEFAULT.examine_host(guarded=request.guarded, cpus=request.cpus)
+        await asyncio.to_thread(require, checks)
         missing = [name for name in request.files if not await asyncio.to_thread(store.has, name)]
         return {"missing": missing}
 
@@ -133,10 +134,10 @@ class Agent:
                 hint="a remote host needs a C library that is at least as new as the main host's",
             )
         self._switch = await stack.enter_async_context(Switch.running(program))
-        self._cpus = Cpus(request.cpus_each)
+        self._runner = drivers.DEFAULT.open_runner(request.cpus_each, native.program)
         listener = stack.enter_context(socket.create_server(path, family=socket.AF_UNIX))
         self._group.create_task(self._keep_trunk(stack, listener))
-        self._group.create_task(self._cpus.watch())
+        self._group.create_task(self._runner.watch())
         return {"socket": path, "cpus": len(os.sched_getaffinity(0))}
 
     async def _keep_trunk(self, stack: contextlib.AsyncExitStack, listener: socket.socket) -> None:
@@ -153,7 +154,7 @@ class Agent:
         raise SsiError("the connection between the hosts' network switches was closed")
 
     async def _boot(self, order: BootKernel) -> Message:
-        log = self._directory / f"{order.umid}.log"
+        log = self._directory / f"{order.name}.log"
         async with contextlib.AsyncExitStack() as stack:
             # An unnamed file disappears even after a power failure.
             swap = stack.enter_context(tempfile.TemporaryFile(dir=store.directory()))  # noqa: SIM115
@@ -165,26 +166,17 @@ class Agent:
                 root=None,
                 swap=Path(f"/proc/self/fd/{swap.fileno()}"),
                 memory_mib=order.memory_mib,
-                umid=order.umid,
-                uml_dir=self._directory,
+                name=order.name,
+                directory=self._directory,
                 guarded=order.guarded,
                 cpus=order.cpus,
-                turns=self._cpus.turns,
                 extra=order.extra,
-                pauses=self._pauses.file,
             )
             network = await self._switch.attach(order.node)
             stack.push_async_callback(self._switch.detach, order.node)
-            node = self._nodes[order.node] = await stack.enter_async_context(
-                run_node(
-                    spec,
-                    network=network,
-                    held=swap.fileno(),
-                    console_log=Path(os.devnull),
-                    uml_log=log,
-                )
-            )
-            stack.enter_context(self._cpus.binding(order.node, node.process.group))
+            attachments = Attachments(network, swap.fileno(), Path(os.devnull), log)
+            node = await stack.enter_async_context(self._runner.run_node(spec, attachments))
+            self._nodes[order.node] = node
             self._group.create_task(self._live(node, stack.pop_all(), log))
         return {"group": node.process.group}
 

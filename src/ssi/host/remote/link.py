@@ -19,6 +19,7 @@ from ssi.common.wire import Message
 from ssi.host.build import native
 from ssi.host.net.faults import Faults
 from ssi.host.net.switch import Network, Switch, SwitchLost
+from ssi.host.nodes.node import VirtualNode, wrap_socket
 from ssi.host.remote import store
 from ssi.host.remote.messages import (
     HOST_SILENT_S,
@@ -38,7 +39,6 @@ from ssi.host.remote.messages import (
 )
 from ssi.host.remote.proxy import Proxy
 from ssi.host.remote.ssh import Session, log_in
-from ssi.host.uml.node import VirtualNode, wrap_socket
 
 logger = logging.getLogger(__name__)
 
@@ -169,10 +169,10 @@ class RemoteHost:
 
     @contextlib.asynccontextmanager
     async def run_node(
-        self, order: BootKernel, console_log: Path, uml_log: Path
+        self, order: BootKernel, console_log: Path, driver_log: Path
     ) -> AsyncIterator[VirtualNode]:
         """Run a node on this host during the block."""
-        proxy = Proxy(order.node, self._link, uml_log)
+        proxy = Proxy(order.node, self._link, driver_log)
         with contextlib.ExitStack() as stack:
             await proxy.open(stack, console_log)
             self._proxies[order.node] = proxy

@@ -15,9 +15,9 @@ from ssi.common.errors import SsiError
 from ssi.common.line import open_pipes
 from ssi.host.capacity import raise_file_limit
 from ssi.host.paths import make_own, runtime_dir
+from ssi.host.processes import become_subreaper, end_descendants
 from ssi.host.remote.agent import Agent
 from ssi.host.remote.messages import GREETING
-from ssi.host.uml.process import become_subreaper, end_descendants
 
 
 async def _obey(directory: Path) -> None:

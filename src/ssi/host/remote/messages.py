@@ -13,7 +13,7 @@ from ssi.common.nodes import NodeNumber
 from ssi.common.tagged import Tagged
 from ssi.common.wire import Message
 from ssi.host.net.faults import Faults
-from ssi.host.uml.activity import Activity
+from ssi.host.nodes.activity import Activity
 
 GREETING = b"ssi: the agent listens\n"
 """Marks the end of whatever the user's shell prints at login."""
@@ -75,7 +75,7 @@ class BootKernel(Tagged, kind="boot"):
     ramdisk: Stored
     memory_mib: int
     swap_mib: int
-    umid: str
+    name: str
     guarded: bool
     cpus: int
     extra: tuple[str, ...]
@@ -128,7 +128,7 @@ class Sampled(Tagged, kind="sampled"):
 
 
 class KernelEnded(Tagged, kind="ended"):
-    """A node's last process has exited. `log` is the end of the UML process's own output."""
+    """A node's last process has exited. `log` is the end of the driver's own output."""
 
     node: NodeNumber
     status: int

@@ -11,6 +11,9 @@ import time
 from pathlib import Path
 
 from ssi.common.line import Line
+from ssi.host.nodes.activity import Activity, Doing
+from ssi.host.nodes.console import Console
+from ssi.host.nodes.node import VirtualNode, wrap_socket
 from ssi.host.remote.messages import (
     PIECE_BYTES,
     Channel,
@@ -21,9 +24,6 @@ from ssi.host.remote.messages import (
     Sampled,
     relay,
 )
-from ssi.host.uml.activity import Activity, Doing
-from ssi.host.uml.console import Console
-from ssi.host.uml.node import VirtualNode, wrap_socket
 
 FRESH_S = 2.0
 """If no sample arrives for this long, the node's host is assumed not to be running."""
@@ -37,12 +37,12 @@ class Proxy:
 
     node: VirtualNode
 
-    def __init__(self, number: int, link: Line, uml_log: Path) -> None:
+    def __init__(self, number: int, link: Line, driver_log: Path) -> None:
         self.group = 0
         """The process group on the remote host."""
         self._number = number
         self._link = link
-        self._uml_log = uml_log
+        self._driver_log = driver_log
         self._ends: dict[Channel, Line] = {}
         self._ended = asyncio.Event()
         self._status: int = -signal.SIGKILL
@@ -89,7 +89,7 @@ class Proxy:
             case KernelEnded():
                 self._status, self.node.panic = message.status, message.panic
                 with contextlib.suppress(OSError):  # a full disk must not hide the exit
-                    self._uml_log.write_bytes(message.log)
+                    self._driver_log.write_bytes(message.log)
                 self.end()
 
     def end(self) -> None:

@@ -18,9 +18,9 @@ from ssi.common.errors import SsiError
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Value
 from ssi.host.paths import TOP
+from ssi.host.processes import send_kill
 from ssi.host.remote.messages import GREETING, PIECE_BYTES
 from ssi.host.syscalls import MFD_CLOEXEC, SYS_MEMFD_CREATE
-from ssi.host.uml.process import send_kill
 
 LOGIN_S = 60
 END_S = 5
@@ -48,6 +48,7 @@ SOURCES = (
     "host/*.py",
     "host/remote/*.py",
     "host/net/*.py",
+    "host/nodes/*.py",
     "host/uml/*.py",
     "host/build/__init__.py",
     "host/build/digest.py",

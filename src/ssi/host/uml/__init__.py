@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Runs a User-Mode Linux kernel as processes of the host, with its console, CPUs and devices."""
+"""The driver that runs each node as a User-Mode Linux kernel, in processes of the host."""

@@ -4,11 +4,17 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from ssi.common.addresses import MTU, wire_argument
+from ssi.common.addresses import MTU, node_mac
 from ssi.common.wire import Value
+from ssi.host.nodes.node import KernelEnds
+from ssi.host.nodes.specs import Boot, NodeSpec
+
+VIRTIO_ID_FS = 26
+DISK_BASE = "disk_base"
+"""The parameter for the descriptor of the root disk's base (uml-disk-base.patch)."""
 
 DELAY_LOOP = "lpj=30000000"
 """Saves the kernel 0.1 s of calibration; no UML driver needs exact busy waits."""
@@ -58,75 +64,87 @@ def kernel_argv(spec: KernelSpec) -> list[str]:
     return [*argv, "quiet", *spec.extra]
 
 
-class NodeSpec(Value):
-    """The files and settings of a virtual node."""
+def wire_argument(node: int, fd: int, mtu: int = MTU) -> str:
+    """Return the parameter for a UML kernel's command line that makes `fd` its interface vec0.
 
-    node: int
-    kernel: Path
-    ramdisk: Path
-    root: Path | None
-    swap: Path
-    memory_mib: int
-    umid: str
-    uml_dir: Path
-    guarded: bool = False
-    """Whether the node runs in ptrace mode, which keeps its users out of the kernel's memory."""
-    cpus: int = 1
+    depth=64 is the most that the driver accepts without a warning. gro=0 is set because GRO only
+    enlarges receive buffers to 64 KiB, for frames that cannot arrive here. vec=0 is not set
+    because, without its queue, the driver drops frames that the socket does not accept immediately.
+    """
+    return f"vec0:transport=fd,fd={fd},depth=64,gro=0,mtu={mtu},mac={node_mac(node)}"
+
+
+def _list_volumes(sockets: Sequence[Path]) -> list[str]:
+    return [f"virtio_uml.device={path}:{VIRTIO_ID_FS}" for path in sockets]
+
+
+class SharedFiles(Value):
+    """The descriptors of the files that all kernels of a cluster share on one host."""
+
     turns: int | None = None
-    """The descriptor of Cpus.turns."""
     pauses: int | None = None
-    """The descriptor of Pauses.file."""
-    data: Path | None = None
-    undo_log: int | None = None
-    """The descriptor of the data disk's undo log."""
-    is_root_read_only: bool = False
-    mtu: int = MTU
-    lock_file: int | None = None
-    """The descriptor of the file through which standalone nodes lock the files of volumes."""
-    extra: tuple[str, ...] = ()
 
 
-class NodeWires(Value):
-    """Descriptors that the UML process inherits."""
-
-    console: tuple[int, ...]
-    """The console's input and output."""
-    line: int
-    fence: int
-    """The line on which the node requests the fencing of another node."""
-    streams: int
-    """The line that carries the streams of commands."""
-    network: int
-    notify: Path
-
-
-def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
-    """Return the command that starts the node."""
-    boot = [f"initrd={spec.ramdisk}"]
+def _list_disks(spec: NodeSpec) -> Iterator[str]:
     if spec.root:
         # The flag c: several nodes write to the disk; DLM coordinates their writes.
-        boot.append(f"ubd0{'rc' if spec.is_root_read_only else 'c'}={spec.root}")
-    boot.append(f"ubd1={spec.swap}")
+        yield f"ubd0{'rc' if spec.root.is_read_only else 'c'}={spec.root.path}"
+        if spec.root_parameter == "half":  # the other settings name this device by default
+            yield "ssi.half=/dev/ubda"
+        if spec.root.base is not None:
+            yield f"{DISK_BASE}={spec.root.base}"
+    yield f"ubd1={spec.swap}"
     if spec.data:
-        boot += [f"ubd2={spec.data}", "ssi.data=/dev/ubdc"]
-    if spec.undo_log is not None:
-        boot.append(f"undo_log=2,{spec.undo_log}")
-    boot.append(wire_argument(spec.node, wires.network, spec.mtu))
+        yield f"ubd2={spec.data.path}"
+        yield "ssi.data=/dev/ubdc"
+        if spec.data.undo_log is not None:
+            yield f"undo_log=2,{spec.data.undo_log}"
+    if not spec.is_durable:
+        yield "disk_flush=0"
+
+
+def node_argv(spec: NodeSpec, ends: KernelEnds, notify: Path, shared: SharedFiles) -> list[str]:
+    """Return the command that starts a node. The paths in `spec` must be plain."""
+    boot = [f"initrd={spec.ramdisk}", *_list_disks(spec), *_list_volumes(spec.volumes)]
+    boot.append(wire_argument(spec.node, ends.network, spec.mtu))
     if spec.lock_file is not None:
         boot.append(f"lock_file={spec.lock_file}")
     kernel = KernelSpec(
         kernel=spec.kernel,
         memory_mib=spec.memory_mib,
-        umid=spec.umid,
-        uml_dir=spec.uml_dir,
+        umid=spec.name,
+        uml_dir=spec.directory,
         boot=boot,
-        console=",".join(f"fd:{end}" for end in wires.console),
-        serial_lines=[f"fd:{end}" for end in (wires.line, wires.fence, wires.streams)],
-        notify=wires.notify,
+        console=",".join(f"fd:{end}" for end in ends.console),
+        serial_lines=[f"fd:{end}" for end in (ends.line, ends.fence, ends.streams)],
+        notify=notify,
         guarded=spec.guarded,
         cpus=spec.cpus,
-        turns=spec.turns,
-        pauses=spec.pauses,
+        turns=shared.turns,
+        pauses=shared.pauses,
         extra=[DELAY_LOOP, f"ssi.node={spec.node}", *spec.extra],
+    )
+    return kernel_argv(kernel)
+
+
+def boot_argv(boot: Boot, directory: Path, notify: Path) -> list[str]:
+    """Return the command that starts a kernel for one job. The paths in `boot` must be plain."""
+    words = [f"initrd={boot.ramdisk}", f"rdinit={boot.init}", *_list_volumes(boot.volumes)]
+    for number, disk in enumerate(boot.disks):
+        overlay = f"{directory}/writes," if boot.is_dry and not number else ""
+        words.append(f"ubd{number}{'r' if disk.is_read_only else ''}={overlay}{disk.path}")
+    words += ["SSI_DISK=/dev/ubd", "SSI_REPORTS=/proc/mconsole"]
+    if boot.outputs:
+        words += ["SSI_OUTPUT=/dev/ttyS0", "SSI_ERRORS=/dev/ttyS1"]
+    kernel = KernelSpec(
+        kernel=boot.kernel,
+        memory_mib=boot.memory_mib,
+        umid="alone",
+        uml_dir=directory,
+        boot=words,
+        serial_lines=[f"null,fd:{fd}" for fd in boot.outputs],
+        notify=notify,
+        guarded=boot.guarded,
+        extra=[DELAY_LOOP, *boot.extra],
     )
     return kernel_argv(kernel)

@@ -22,9 +22,9 @@ from pathlib import Path
 
 from ssi.common import uapi
 from ssi.common.nodes import FEW
+from ssi.host.processes import group_members
 from ssi.host.syscalls import memfd_create
 from ssi.host.uml.activity import read_activity
-from ssi.host.uml.process import group_members
 
 logger = logging.getLogger(__name__)
 

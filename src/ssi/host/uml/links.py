@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from pathlib import Path
 
+from ssi.host.nodes.specs import Disk
 from ssi.host.paths import is_plain
 
 
@@ -25,3 +27,7 @@ class PlainLinks(contextlib.ExitStack):
         link.symlink_to(path.absolute())
         self.callback(link.unlink, missing_ok=True)
         return link
+
+    def name_disk(self, disk: Disk, suffix: str) -> Disk:
+        """Return `disk` with a plain path."""
+        return dataclasses.replace(disk, path=self.name(disk.path, suffix))

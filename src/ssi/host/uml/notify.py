@@ -32,6 +32,11 @@ class Notification(Value):
     kind: NotificationKind
     text: str
 
+    @property
+    def is_fatal(self) -> bool:
+        """Whether the kernel has panicked or hung."""
+        return self.kind in {NotificationKind.PANIC, NotificationKind.HANG}
+
 
 def parse_notification(datagram: bytes) -> Notification | None:
     """Return the notification in `datagram`, None for an invalid datagram."""

@@ -14,8 +14,8 @@ from collections.abc import Collection
 
 from ssi.common import uapi
 from ssi.common.errors import TimedOut
+from ssi.host.processes import GONE_OR_HIDDEN, list_process_tree, read_proc
 from ssi.host.syscalls import memfd_create
-from ssi.host.uml.process import GONE_OR_HIDDEN, list_process_tree, read_proc
 
 STOP_S = 10.0
 

@@ -36,6 +36,8 @@ class Settings:
     """A device, MIRROR, "separate", or SERVED on a remote host."""
     half: str = ""
     """A storage node's mirror disk."""
+    image: str = "/dev/ubda"
+    """The root image that a standalone node reads."""
     alone: str = ""
     """Set by an administrator who knows that the other mirror disk is lost."""
     version: str = ""

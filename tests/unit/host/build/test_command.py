@@ -19,7 +19,7 @@ from ssi.host.build.options import Report
 from ssi.host.build.plan import locked
 from ssi.host.disk import try_lock
 from ssi.host.paths import TOP, cache_dir
-from ssi.host.uml.process import group_members, reap_group
+from ssi.host.processes import group_members, reap_group
 from ssi.testing import wait_until
 
 

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from ssi.common.errors import BuildError
 from ssi.host.build import kconfig
+from ssi.host.drivers import DRIVERS
 
 OPTIONS = st.dictionaries(
     st.from_regex(r"CONFIG_[A-Z0-9_]{1,8}", fullmatch=True),
@@ -40,8 +41,9 @@ def test_contradicting_fragments(tmp_path: Path) -> None:
         kconfig.merge_fragments([one, two])
 
 
-def test_every_group_of_ours_has_a_reason() -> None:
-    fragments = kconfig.list_fragments()
+@pytest.mark.parametrize("driver", [driver.name for driver in DRIVERS])
+def test_every_group_of_ours_has_a_reason(driver) -> None:
+    fragments = kconfig.list_fragments(driver)
     assert kconfig.merge_fragments(fragments)
     for path in fragments:
         for group in path.read_text().strip().split("\n\n"):
@@ -49,4 +51,4 @@ def test_every_group_of_ours_has_a_reason() -> None:
 
 
 def test_a_node_cannot_read_the_hosts_files() -> None:
-    assert kconfig.merge_fragments(kconfig.list_fragments())["CONFIG_HOSTFS"] == "n"
+    assert kconfig.merge_fragments(kconfig.list_fragments("uml"))["CONFIG_HOSTFS"] == "n"

@@ -23,7 +23,6 @@ from ssi.host.build.options import BuildOptions
 from ssi.host.build.ramdisk import MANIFEST, Manifest, check_kernel_version, list_libraries
 from ssi.host.build.recipe import read_recipe
 from ssi.host.build.root import software_artifact
-from ssi.host.uml.notify import Notification, NotificationKind
 
 
 def test_overlay_is_the_same_each_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -127,7 +126,7 @@ def test_all_copies_of_ssi_share_the_image_of_its_own_recipe(
 def outcome_of(*texts: str) -> Reports:
     outcome = Reports(lambda _: None)
     for text in texts:
-        outcome.take(Notification(NotificationKind.USER, text))
+        outcome.take(text)
     return outcome
 
 
@@ -135,21 +134,18 @@ def test_only_the_installers_own_word_is_success() -> None:
     assert outcome_of("ssi-install: format", "ssi-install: installed").done
     assert not outcome_of("installed", "ssi-install: format").done
     assert outcome_of("ssi-install: failed: making it").trouble == "failed: making it"
-    panic = Reports(lambda _: None)
-    panic.take(Notification(NotificationKind.PANIC, "oops"))
-    assert "oops" in panic.trouble
 
 
 def test_installer_reads_tars_only() -> None:
     here = Path(__file__)
     boot = describe_boot(Installation(here, here, here, here, here))
-    assert set(boot.files) == {"initrd", "ubd0", "ubd1r", "ubd2r"}
+    assert [disk.is_read_only for disk in boot.disks] == [False, True, True]
 
 
 def test_a_disk_that_is_in_use_gets_no_new_file_system() -> None:
     here = Path(__file__)
     boot = describe_boot(Installation(here, here, here, here))
-    assert set(boot.files) == {"initrd", "ubd0", "ubd1r"}
+    assert [disk.is_read_only for disk in boot.disks] == [False, True]
     assert not boot.extra
 
 

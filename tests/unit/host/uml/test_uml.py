@@ -13,7 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common.addresses import node_mac
-from ssi.host.uml.cmdline import NodeSpec, NodeWires, uml_argv
+from ssi.host.nodes.node import KernelEnds
+from ssi.host.nodes.specs import Disk, NodeSpec
+from ssi.host.uml.cmdline import SharedFiles, node_argv
 from ssi.host.uml.notify import (
     HEADER,
     MCONSOLE_MAGIC,
@@ -27,20 +29,22 @@ SPEC = NodeSpec(
     node=11,
     kernel=Path("/k/linux"),
     ramdisk=Path("/k/ramdisk"),
-    root=Path("/s/root.img"),
+    root=Disk(Path("/s/root.img")),
     swap=Path("/s/swap_11"),
     memory_mib=160,
-    umid="n11-7-1",
-    uml_dir=Path("/r/uml"),
+    name="n11-7-1",
+    directory=Path("/r/uml"),
     extra=("ssi.token_ms=1000",),
 )
-WIRES = NodeWires(
-    console=(5, 8), line=6, fence=9, streams=10, network=7, notify=Path("/r/uml/n11.notify")
-)
+ENDS = KernelEnds(console=(5, 8), line=6, fence=9, streams=10, network=7)
+
+
+def render_argv(spec):
+    return node_argv(spec, ENDS, Path("/r/uml/n11.notify"), SharedFiles())
 
 
 def test_the_command_line_describes_the_node() -> None:
-    assert uml_argv(SPEC, WIRES) == [
+    assert render_argv(SPEC) == [
         "/k/linux",
         "mem=160M",
         "umid=n11-7-1",
@@ -67,7 +71,7 @@ def test_the_command_line_describes_the_node() -> None:
 
 
 def test_a_guarded_node_runs_its_processes_under_ptrace() -> None:
-    assert "seccomp=off" in uml_argv(dataclasses.replace(SPEC, guarded=True), WIRES)
+    assert "seccomp=off" in render_argv(dataclasses.replace(SPEC, guarded=True))
 
 
 def test_addresses_differ_and_are_locally_administered() -> None:

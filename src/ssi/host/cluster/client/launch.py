@@ -46,6 +46,7 @@ from ssi.host.disk import (
     explain_full_disk,
     sync_paths,
 )
+from ssi.host.drivers import find_driver
 from ssi.host.paths import TOP, failed_boot_dir, name_directories, state_dir
 
 SWEEPER = "ssi.host.cluster.sweeper"
@@ -93,11 +94,7 @@ def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0
 
 def check_images(request: StartRequest) -> None:
     """Raise SsiError unless the kernel, the ramdisk and the root image have the right formats."""
-    _check_file(request.spec.kernel, "kernel", (b"\x7fELF",))
-    if not os.access(request.spec.kernel, os.X_OK):
-        raise SsiError(
-            f"kernel {request.spec.kernel} is not executable", hint="run `chmod +x` on the file"
-        )
+    find_driver(request.spec.kernel).check_kernel(request.spec.kernel)
     _check_file(request.spec.ramdisk, "ramdisk", (b"\x28\xb5\x2f\xfd", b"\x1f\x8b", b"070701"))
     _check_file(request.root, "root image", (GFS2_MAGIC,), at=GFS2_SUPERBLOCK)
 

@@ -12,6 +12,7 @@ from ssi.common.errors import UsageError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
 from ssi.common.wire import Value
+from ssi.host import drivers
 from ssi.host.build.artifacts import (
     OWN,
     find_artifacts,
@@ -32,6 +33,7 @@ from ssi.host.cluster.client.settings import StartSettings
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.config import ROOT_MIB, Config, parse_data, parse_setting
 from ssi.host.net.published import CLUSTER, parse_published, select_published
+from ssi.host.nodes.driver import Driver
 from ssi.host.paths import IS_PACKAGE
 from ssi.host.remote.placement import parse_hosts, place_nodes
 from ssi.host.volume import Volume, check_volumes, parse_volume
@@ -40,6 +42,7 @@ from ssi.host.volume import Volume, check_volumes, parse_volume
 class StartPlan(Value):
     """The size of a cluster, and the work that precedes its start. Nothing is built yet."""
 
+    driver: Driver
     nodes: int
     host_names: tuple[str, ...]
     hosts: Mapping[int, str]
@@ -70,9 +73,9 @@ def _choose_memory(options: StartOptions, config: Config, reporter: Reporter) ->
     return max(mib, LEAST_MB)
 
 
-def _choose_cpus(options: StartOptions, config: Config, reporter: Reporter) -> int:
+def _choose_cpus(options: StartOptions, config: Config, driver: Driver, reporter: Reporter) -> int:
     cpus = parse_setting("CPUS", options.cpus, "number of CPUs") or config.cpus or 1
-    if cpus > 1 and (options.guarded or config.guarded):
+    if cpus > 1 and (options.guarded or config.guarded) and not driver.features.guards_several_cpus:
         raise UsageError(
             f"a node in ptrace mode cannot have {cpus} CPUs: this mode of UML supports only one",
             hint="use `--cpus 1`, or leave out --guarded and GUARDED",
@@ -118,6 +121,7 @@ def plan_start(
     options, project = settings.options, settings.project
     for text in options.publish:
         parse_published(text)
+    driver = drivers.DEFAULT
     disks = options.disks or 1
     nodes = "3" if options.nodes is None else options.nodes
     count = parse_number(nodes, "number of nodes", disks, MAX_NODE)
@@ -138,12 +142,13 @@ def plan_start(
     image = kept or given or (None if origin or "root" in unbuilt else cached)
     may_borrow = options.owner and (not kind.shares_root or (is_for_test and disks == 1))
     return StartPlan(
+        driver=driver,
         nodes=count,
         host_names=tuple(names),
         hosts=hosts,
         disks=disks,
         memory_mib=_choose_memory(options, config, reporter),
-        cpus=_choose_cpus(options, config, reporter),
+        cpus=_choose_cpus(options, config, driver, reporter),
         swap_mib=parse_setting("SWAP", options.swap, "swap") or config.swap_mib or SWAP_MB,
         data_mib=data,
         guarded=options.guarded or config.guarded,

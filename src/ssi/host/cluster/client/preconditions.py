@@ -86,6 +86,6 @@ def examine_start(plan: StartPlan, build: PendingBuild) -> Iterator[Check]:
     yield (processor := probes.check_processor())
     yield from examine_limits(demand := estimate_build(build).then(estimate_start(plan)))
     if processor.state is Fulfillment.OK:
-        yield from probes.examine_kernel(guarded=plan.guarded, cpus=plan.cpus)
+        yield from plan.driver.examine_host(guarded=plan.guarded, cpus=plan.cpus)
     yield from examine_disks(demand)
     yield _check_runtime_dir()

@@ -39,7 +39,6 @@ from ssi.host.cluster.client.prepared import find_base, find_root, prepare_root
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.client.reporter import Reporter
 from ssi.host.cluster.client.settings import StartSettings, choose_token, complete, render_settings
-from ssi.host.cluster.disks.changes import can_keep_changes
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.config import Config, parse_setting, read_config
 from ssi.host.project import NAME
@@ -142,7 +141,7 @@ def _may_borrow(spec: ClusterSpec, *, is_for_test: bool) -> bool:
         return False
     if not spec.kind.shares_root:
         return True
-    return is_for_test and spec.disks == 1 and can_keep_changes(spec.kernel)
+    return is_for_test and spec.disks == 1 and spec.choose_driver().can_use_base(spec.kernel)
 
 
 def _prepare(request: StartRequest, settings: StartSettings, reporter: Reporter) -> StartRequest:

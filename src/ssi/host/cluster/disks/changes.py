@@ -2,7 +2,7 @@
 """The file that receives a single system image's writes while its root disk is borrowed.
 
 The file contains the written sectors at their offsets, followed by a map with a byte for each
-sector, which is 0 until that sector is written (image/kernel/patches/uml-disk-base.patch).
+sector, which is 0 until that sector is written. Each driver writes this format.
 """
 
 from __future__ import annotations
@@ -15,16 +15,9 @@ from pathlib import Path
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.disk import PRIVATE, explain_full_disk, make_blank, sync_paths
 
-PARAMETER = "disk_base"
-"""The kernel parameter that passes the descriptor of the borrowed root disk."""
 SECTOR = 512
 MAP_BYTES = 1 << 15
 """The size of the pieces in which a merge reads the map."""
-
-
-def can_keep_changes(kernel: Path) -> bool:
-    """Return whether a kernel supports PARAMETER; a user may supply an older kernel."""
-    return PARAMETER.encode() + b"\0" in kernel.read_bytes()
 
 
 def name_changes(root: Path) -> Path:

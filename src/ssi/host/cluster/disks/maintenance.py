@@ -10,21 +10,22 @@ import shlex
 import shutil
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import IO, TextIO
+from typing import TextIO
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.logfile import read_tail
-from ssi.host.blocking import run_blocking
 from ssi.host.build.artifacts import find_artifacts
+from ssi.host.build.oneoff import run_kernel
 from ssi.host.cluster.disks.fsck import Finding, judge
 from ssi.host.cluster.disks.persistent import stopped
 from ssi.host.cluster.spec import ClusterPlace
-from ssi.host.uml.cmdline import DELAY_LOOP, KernelSpec, kernel_argv
-from ssi.host.uml.process import UmlProcess
+from ssi.host.nodes.specs import Boot, Disk
 
-MOUNT = "mount -t gfs2 -o noatime,lockproto=lock_nolock,acl /dev/ubda /sysroot"
+ROOT, DATA = "${SSI_DISK}a", "${SSI_DISK}c"
+"""The devices in a script."""
+MOUNT = f"mount -t gfs2 -o noatime,lockproto=lock_nolock,acl {ROOT} /sysroot"
 """Also replays the journals of crashed nodes."""
 GROWTH_MIB = 256
 """gfs2_grow adds whole resource groups."""
@@ -39,55 +40,40 @@ def _find_images(place: ClusterPlace) -> tuple[Path, Path]:
     raise SsiError("the kernel or the ramdisk is missing", hint="build them with `ssi build all`")
 
 
-async def _run_kernel(argv: Sequence[str], fds: Sequence[int], log: IO[bytes]) -> None:
-    process = await UmlProcess.start(argv, pass_fds=fds, log=log)
-    try:
-        await process.wait()
-    finally:
-        await process.kill()
-
-
 def _run_script(
     place: ClusterPlace,
     lock: int,
     script: str,
     *,
     output: int = 1,
-    more: Mapping[str, Path] | None = None,
+    data: Path | None = None,
     dry: bool = False,
     remarks: TextIO | None = None,
 ) -> int:
-    """Run a script with the root disk and `more` disks; return its status. `dry` drops writes."""
+    """Run a script with the root disk and a `data` disk; return its status. `dry` drops writes."""
     kernel, ramdisk = _find_images(place)
     log = place.logs / "maintenance.log"
     with contextlib.ExitStack() as stack:
-        # The links have short and plain names, which UML needs.
-        links = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ssi-", dir="/tmp")))
+        file = stack.enter_context(tempfile.NamedTemporaryFile(prefix="ssi-script-"))
         text = os.fsencode(script)
-        (links / "script").write_bytes(text + bytes(-len(text) % 4096))  # a disk has whole blocks
-        files = {"initrd": ramdisk, "ubd0": place.root, "ubd1r": links / "script", **(more or {})}
-        for name, path in files.items():
-            (links / name).symlink_to(path)
-        overlay = {"ubd0": f"{links}/writes,"} if dry else {}
+        file.write(text + bytes(-len(text) % 4096))  # a disk has whole blocks
+        file.flush()
+        disks = [Disk(place.root), Disk(Path(file.name), is_read_only=True)]
         said, errors = (stack.enter_context(tempfile.TemporaryFile(dir=place.state)) for _ in "12")
         spec = place.read_spec()
-        alone = KernelSpec(
-            kernel=kernel,
+        boot = Boot(
+            kernel,
+            ramdisk,
+            "/sbin/maintain-root",
+            [*disks, Disk(data)] if data else disks,
             memory_mib=512 + (place.root.stat().st_size >> 31),
-            umid="alone",
-            uml_dir=links,
-            boot=[
-                "rdinit=/sbin/maintain-root",
-                *(f"{name}={overlay.get(name, '')}{links / name}" for name in files),
-            ],
-            serial_lines=[f"null,fd:{said.fileno()}", f"null,fd:{errors.fileno()}"],
-            # Programs from the root file system may run, so use ptrace mode if the cluster does.
+            deadline_s=None,
+            outputs=(said.fileno(), errors.fileno()),
+            is_dry=dry,
+            # Programs from the root file system may run, so guard the kernel if the cluster does.
             guarded=spec is not None and spec.guarded,
-            extra=[DELAY_LOOP],
         )
-        argv = kernel_argv(alone)
-        with log.open("wb") as file:
-            run_blocking(_run_kernel(argv, (lock, said.fileno(), errors.fileno()), file))
+        run_kernel(boot, log, [lock])
         said.seek(0)
         with open(output, "wb", closefd=False) as target:
             shutil.copyfileobj(said, target)
@@ -103,15 +89,15 @@ def run_inside(
 ) -> int:
     """Run a program from the root disk, with the data disk of `node`; return its status."""
     with stopped(place) as lock:
-        more = {"ubd2": place.data(node)} if place.data(node).exists() else {}
-        mounts = [MOUNT, "mount -t ext4 /dev/ubdc /sysroot/data"] if more else [MOUNT]
+        data = place.data(node) if place.data(node).exists() else None
+        mounts = [MOUNT, f"mount -t ext4 {DATA} /sysroot/data"] if data else [MOUNT]
         if not place.read_kind().shares_root:
-            if not more:
+            if not data:
                 raise SsiError(f"node{node} has never run in cluster {place.id}")
-            mounts = [f"mount-separate {node} /dev/ubdc rw"]
+            mounts = [f"mount-separate {node} {DATA} rw {ROOT}"]
         inside = ["unshare", "--root=/sysroot", "--wd=/root", "env", "LANG=C.UTF-8", *argv]
         script = "\n".join([*mounts, shlex.join(inside)])
-        return _run_script(place, lock, script, output=output, more=more, remarks=remarks)
+        return _run_script(place, lock, script, output=output, data=data, remarks=remarks)
 
 
 def replay_journals(place: ClusterPlace) -> None:
@@ -128,9 +114,9 @@ def check_root(place: ClusterPlace, *, repair: bool) -> Finding:
             # After fsck's own replay, a crashed node's share of the counts would be added again.
             with contextlib.suppress(SsiError):  # the damage may crash this kernel
                 _run_script(place, lock, replay)
-            status = _run_script(place, lock, "fsck.gfs2 -y /dev/ubda")
+            status = _run_script(place, lock, f"fsck.gfs2 -y {ROOT}")
             return Finding.SOUND if status in {0, 1} else Finding.DAMAGED
-        script = f"{replay}; fsck.gfs2 -n /dev/ubda 2>&1"
+        script = f"{replay}; fsck.gfs2 -n {ROOT} 2>&1"
         status = _run_script(place, lock, script, output=said.fileno(), dry=True)
         said.seek(0)
         report = said.read().decode(errors="replace")

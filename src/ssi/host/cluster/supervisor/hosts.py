@@ -15,6 +15,7 @@ from pathlib import Path
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.mirrordisk import STORAGE_NODES
+from ssi.host.build import native
 from ssi.host.build.ext4 import make_ext4
 from ssi.host.build.virtiofsd import virtiofsd_argv
 from ssi.host.capacity import check_room
@@ -26,17 +27,15 @@ from ssi.host.disk import PRIVATE, make_blank
 from ssi.host.net.published import select_published
 from ssi.host.net.switch import Switch
 from ssi.host.net.uplink import NoUplink, uplink_of_node, uplinked
+from ssi.host.nodes.backtrace import log_backtrace
+from ssi.host.nodes.node import Attachments, VirtualNode
+from ssi.host.nodes.specs import Disk, NodeSpec
+from ssi.host.nodes.virtiofs import serving
+from ssi.host.nodes.writecache import lose_cache
 from ssi.host.remote.link import Files, RemoteHost, read_files
 from ssi.host.remote.messages import BootKernel, CheckHost
 from ssi.host.remote.placement import MAIN, parse_host
 from ssi.host.syscalls import memfd_create
-from ssi.host.uml.backtrace import log_backtrace
-from ssi.host.uml.cmdline import NodeSpec
-from ssi.host.uml.cpus import Cpus
-from ssi.host.uml.node import VirtualNode, run_node
-from ssi.host.uml.pauses import Pauses
-from ssi.host.uml.virtiofs import serving
-from ssi.host.uml.writecache import lose_cache
 from ssi.host.volume import check_volumes, parse_volume, render_targets
 
 SERVING_MIB = 4
@@ -62,14 +61,14 @@ class Hosts:
         self._ramdisk = HeldImage(spec.ramdisk, self._place.state / "ramdisk")
         self.notes: list[str] = []
         """Notes on missing features, for the user who starts the cluster."""
-        self._cpus = Cpus(spec.cpus)
-        self._pauses = Pauses()
+        self._driver = spec.choose_driver()
+        self._runner = self._driver.open_runner(spec.cpus, native.program)
         self._lock_file = None if spec.kind.has_interconnect else memfd_create("locks")
         """Takes the place of the DLM for the locks on files in volumes."""
-        self.read_clock = self._pauses.read_clock
+        self.read_clock = self._runner.read_clock
         self._volumes = sorted(map(parse_volume, spec.volumes), key=lambda volume: volume.target)
         self._tasks = [
-            group.create_task(keep_running("the assignment of nodes to CPUs", self._cpus.watch))
+            group.create_task(keep_running("the assignment of nodes to CPUs", self._runner.watch))
         ]
         self._runs = itertools.count(1)
         self._running: set[int] = set()
@@ -101,7 +100,8 @@ class Hosts:
 
     def disk_of(self, node: int) -> Path | None:
         """Return the file that `node` gets as its root disk; None if it has no direct access."""
-        return self._find_root(node).disk
+        disk = self._find_root(node).disk
+        return disk.path if disk else None
 
     def _find_root(self, node: int) -> RootAccess:
         return self._root.find_access(node, is_remote=self.name_of(node) != MAIN)
@@ -110,7 +110,7 @@ class Hosts:
     def booting(self, nodes: Collection[int]) -> Iterator[None]:
         """Share this host's CPUs evenly among those of `nodes` that boot during the block."""
         local = {node for node in nodes if self.name_of(node) == MAIN} - self._running
-        rotate = partial(self._cpus.rotate, local)
+        rotate = partial(self._runner.rotate, local)
         rotating = self._group.create_task(
             attempt("the rotation of booting nodes among the CPUs", rotate)
         )
@@ -123,11 +123,11 @@ class Hosts:
         """Stop these kernels, all those on remote hosts, and their clocks; raises SsiError."""
         guarded = self._spec.guarded
         remote = (host.set_paused(paused=True, guarded=guarded) for host in self._remote.values())
-        await asyncio.gather(*remote, self._pauses.begin(local_kernels, guarded=guarded))
+        await asyncio.gather(*remote, self._runner.pause(local_kernels, guarded=guarded))
 
     async def resume(self) -> None:
         """Resume all kernels."""
-        self._pauses.end()
+        await self._runner.resume()
         guarded = self._spec.guarded
         await asyncio.gather(
             *(host.set_paused(paused=False, guarded=guarded) for host in self._remote.values())
@@ -169,17 +169,17 @@ class Hosts:
     @contextlib.asynccontextmanager
     async def run_node(self, node: int, token_ms: int) -> AsyncIterator[VirtualNode]:
         """Run a node during the block; afterwards no frame of the node passes the switch."""
-        for log in (self._place.console_log(node), self._place.uml_log(node)):
+        for log in (self._place.console_log(node), self._place.driver_log(node)):
             log.unlink(missing_ok=True)
         run = self._run_local if self.name_of(node) == MAIN else self._run_remote
-        umid = f"n{node}-{os.getpid()}-{next(self._runs)}"
+        name = f"n{node}-{os.getpid()}-{next(self._runs)}"
         self._running.add(node)
         try:
-            async with run(node, umid, token_ms) as virtual, self._uplinked(node):
+            async with run(node, name, token_ms) as virtual, self._uplinked(node):
                 yield virtual
             if virtual.panic:
-                console = virtual.console.past.decode(errors="replace")
-                chore = partial(log_backtrace, node, console, self._kernel.find())
+                frames = self._driver.find_frames(virtual.console.past.decode(errors="replace"))
+                chore = partial(log_backtrace, node, frames, self._kernel.find())
                 self._group.create_task(attempt(f"the backtrace of node{node}", chore))
         finally:
             await self._switch.detach(node)
@@ -201,7 +201,7 @@ class Hosts:
             yield
 
     @contextlib.asynccontextmanager
-    async def _run_local(self, node: int, umid: str, token_ms: int) -> AsyncIterator[VirtualNode]:
+    async def _run_local(self, node: int, name: str, token_ms: int) -> AsyncIterator[VirtualNode]:
         cluster, place = self._spec, self._place
         make_blank(place.swap(node), cluster.swap_mib << 20)
         place.swap(node).chmod(PRIVATE)
@@ -211,56 +211,55 @@ class Hosts:
         root = self._find_root(node)
         serving_mib = SERVING_MIB * sum(name != MAIN for name in self._names.values())
         async with contextlib.AsyncExitStack() as stack:
-            devices = await stack.enter_async_context(self._serving_volumes(node, umid))
+            servers = await stack.enter_async_context(self._serving_volumes(node, name))
             undo_log = stack.enter_context(os.fdopen(memfd_create("undo"), "rb")) if data else None
             spec = NodeSpec(
                 node=node,
                 kernel=self._kernel.find(),
                 ramdisk=self._ramdisk.find(),
                 root=root.disk,
-                is_root_read_only=root.is_read_only,
+                root_parameter=root.setting,
                 swap=place.swap(node),
+                data=Disk(data, undo_log=undo_log.fileno()) if data and undo_log else None,
                 memory_mib=cluster.memory_mib + serving_mib,
-                umid=umid,
-                uml_dir=place.runtime / "uml",
+                name=name,
+                directory=place.sockets,
                 guarded=cluster.guarded,
                 cpus=cluster.cpus,
-                turns=self._cpus.turns,
-                pauses=self._pauses.file,
-                data=data,
-                undo_log=undo_log.fileno() if undo_log else None,
                 mtu=cluster.kind.mtu,
+                is_durable=cluster.is_durable,
+                volumes=[*servers.values()],
                 lock_file=self._lock_file,
-                extra=(*self._list_parameters(node, token_ms), *devices.values()),
+                extra=tuple(self._list_parameters(node, token_ms)),
             )
-            async with run_node(
-                spec,
+            attachments = Attachments(
                 network=await self._switch.attach(node),
                 held=self._root_lock,
                 console_log=place.console_log(node),
-                uml_log=place.uml_log(node),
-            ) as virtual:
+                driver_log=place.driver_log(node),
+                servers=servers.keys(),
+            )
+            async with self._runner.run_node(spec, attachments) as virtual:
                 with place.groups.open("a") as groups:
                     groups.write(f"{virtual.process.group}\n")
-                with self._cpus.binding(node, virtual.process.group, *devices):
-                    yield virtual
+                yield virtual
             if data and undo_log:
                 await asyncio.to_thread(lose_cache, undo_log, data, virtual.tear_seed)
 
     @contextlib.asynccontextmanager
-    async def _serving_volumes(self, node: int, umid: str) -> AsyncIterator[dict[int, str]]:
-        """Serve the volumes to one kernel; yields its parameters by the servers' process groups."""
+    async def _serving_volumes(self, node: int, name: str) -> AsyncIterator[dict[int, Path]]:
+        """Serve the volumes to one kernel; yields the sockets by the servers' process groups."""
         async with contextlib.AsyncExitStack() as stack:
-            devices = []
+            sockets = {}
             for number, volume in enumerate(self._volumes):
-                path = self._place.runtime / f"uml/{umid}.{number}"
-                with self._place.uml_log(node).open("ab") as log:
+                path = self._place.sockets / f"{name}.{number}"
+                with self._place.driver_log(node).open("ab") as log:
                     server = serving(virtiofsd_argv(), volume, number, path, log)
-                    devices.append(await stack.enter_async_context(server))
-            yield dict(devices)
+                    sockets[await stack.enter_async_context(server)] = path
+            yield sockets
 
     @contextlib.asynccontextmanager
-    async def _run_remote(self, node: int, umid: str, token_ms: int) -> AsyncIterator[VirtualNode]:
+    async def _run_remote(self, node: int, name: str, token_ms: int) -> AsyncIterator[VirtualNode]:
         cluster, place, host = self._spec, self._place, self._remote[self.name_of(node)]
         if host.loss or not host.cpus:
             raise SsiError(f"node{node} cannot be started: its host {host.name} was lost")
@@ -271,20 +270,18 @@ class Hosts:
             ramdisk,
             cluster.memory_mib,
             cluster.swap_mib,
-            umid,
+            name,
             cluster.guarded,
             cluster.cpus,
             tuple(self._list_parameters(node, token_ms)),
         )
         await self._switch.route(node, host.trunk)
-        async with host.run_node(order, place.console_log(node), place.uml_log(node)) as virtual:
+        async with host.run_node(order, place.console_log(node), place.driver_log(node)) as virtual:
             yield virtual
 
     def _list_parameters(self, node: int, token_ms: int) -> Iterator[str]:
         """Yield the cluster's parameters for the nodes' kernel command lines."""
         yield f"ssi.token_ms={token_ms}"
-        if not self._spec.is_durable:
-            yield "disk_flush=0"
         yield from self._find_root(node).parameters
         if self._volumes:
             yield f"ssi.volumes={render_targets(self._volumes)}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The driver's record of a running node: its kernel, and data on which no decision depends."""
+"""The supervisor's record of a running node: its kernel, and data on which no decision depends."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.cluster.supervisor.decisions.member import Member
 from ssi.host.cluster.supervisor.health import Health
 from ssi.host.cluster.supervisor.streamline import PacketRelay
-from ssi.host.uml.activity import Activity
-from ssi.host.uml.node import VirtualNode
+from ssi.host.nodes.activity import Activity
+from ssi.host.nodes.node import VirtualNode
 
 NO_VIEW = Membership(view=0, members=(), init=0)
 
@@ -69,7 +69,7 @@ class LiveNode:
             self._sampled_s = self.read_clock()
         return self._activity
 
-    def explain_end(self, status: int, uml_log: Path) -> str:
+    def explain_end(self, status: int, driver_log: Path) -> str:
         """Return why the node stopped unexpectedly; `status` is the kernel's exit status."""
         if self.virtual.cut_off:
             return self.virtual.cut_off
@@ -81,7 +81,7 @@ class LiveNode:
             memory = ", perhaps because the host had no memory left" if name == "SIGKILL" else ""
             return f"its kernel was killed by {name}{memory}"
         if status:
-            return f"its kernel exited with status {status}: {read_tail(uml_log)}"
+            return f"its kernel exited with status {status}: {read_tail(driver_log)}"
         return "the node powered itself off"
 
     def explain_failed_boot(self, place: ClusterPlace) -> str:
@@ -90,7 +90,7 @@ class LiveNode:
             self.virtual.cut_off
             or explain_panic(self.virtual.panic)
             or read_tail(place.console_log(self.number))
-            or read_tail(place.uml_log(self.number))
+            or read_tail(place.driver_log(self.number))
         )
 
 

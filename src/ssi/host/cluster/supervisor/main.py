@@ -24,7 +24,7 @@ from ssi.host.cluster.supervisor.livenode import LiveNode
 from ssi.host.cluster.supervisor.publishing import Publishing
 from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.net.switch import PortKind, Switch
-from ssi.host.uml.process import become_subreaper
+from ssi.host.processes import become_subreaper
 
 logger = logging.getLogger(__name__)
 

@@ -8,18 +8,19 @@ from typing import Protocol
 
 from ssi.common.mirrordisk import STORAGE_NODES
 from ssi.common.wire import Value
-from ssi.host.cluster.disks import changes
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+from ssi.host.nodes.specs import Disk
 
 
 class RootAccess(Value):
     """What one node's kernel needs for its root file system."""
 
-    disk: Path | None
-    """The file that the node gets as its root disk; None if it has no direct access."""
+    disk: Disk | None
+    """The node's root disk; None if it has no direct access."""
     parameters: tuple[str, ...] = ()
     """The parameters for the kernel's command line."""
-    is_read_only: bool = False
+    setting: str = "root"
+    """The setting of ssid that names the disk's device."""
 
 
 class Root(Protocol):
@@ -33,9 +34,9 @@ class _SharedDisk:
     """All nodes on the main host write to one disk, and serve it to those on remote hosts."""
 
     def __init__(self, place: ClusterPlace, image: int) -> None:
-        self._local = RootAccess(place.root)
+        self._local = RootAccess(Disk(place.root))
         if place.changes.exists():
-            self._local = RootAccess(place.changes, (f"{changes.PARAMETER}={image}",))
+            self._local = RootAccess(Disk(place.changes, base=image))
 
     def find_access(self, node: int, *, is_remote: bool) -> RootAccess:  # noqa: ARG002
         return RootAccess(None, ("ssi.root=served",)) if is_remote else self._local
@@ -49,7 +50,7 @@ class _Mirror:
 
     def find_access(self, node: int, *, is_remote: bool) -> RootAccess:  # noqa: ARG002
         if node in STORAGE_NODES:
-            return RootAccess(self._place.half(node), ("ssi.root=mirror", "ssi.half=/dev/ubda"))
+            return RootAccess(Disk(self._place.half(node)), ("ssi.root=mirror",), setting="half")
         return RootAccess(None, ("ssi.root=mirror",))
 
 
@@ -58,10 +59,10 @@ class _Overlays:
 
     def __init__(self, image: int) -> None:
         # Not by its name, because a build may replace a borrowed image.
-        self._image = Path(f"/proc/self/fd/{image}")
+        self._image = Disk(Path(f"/proc/self/fd/{image}"), is_read_only=True)
 
     def find_access(self, node: int, *, is_remote: bool) -> RootAccess:  # noqa: ARG002
-        return RootAccess(self._image, ("ssi.root=separate",), is_read_only=True)
+        return RootAccess(self._image, ("ssi.root=separate",), setting="image")
 
 
 def choose_root(spec: ClusterSpec, image: int) -> Root:

@@ -9,8 +9,8 @@ from ssi.host.cluster.answers import ConsoleDetached
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.supervisor.decisions.member import Dead
 from ssi.host.cluster.supervisor.supervisor import Supervisor
+from ssi.host.nodes.console import BEHIND
 from ssi.host.racing import race
-from ssi.host.uml.console import BEHIND
 
 
 async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> ConsoleDetached:

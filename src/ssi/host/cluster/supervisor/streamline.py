@@ -18,7 +18,7 @@ from ssi.common.errors import NodeLost, ProtocolError
 from ssi.common.hostmessages import ResetStreams
 from ssi.common.line import Line
 from ssi.common.packets import MARK_BYTES, Kind, Packet, Parser
-from ssi.host.uml.node import VirtualNode
+from ssi.host.nodes.node import VirtualNode
 
 logger = logging.getLogger(__name__)
 

@@ -205,7 +205,7 @@ class Supervisor:
                 return
             logger.exception("node%d", node)
         live = self.nodes[node]
-        loss = live.explain_end(status, self.place.uml_log(node))
+        loss = live.explain_end(status, self.place.driver_log(node))
         # The console's log may be long, and only a start needs it.
         boot_failure = live.explain_failed_boot(self.place) if self.state.starts else ""
         self.apply(life.on_ended, member, loss, boot_failure)

@@ -85,7 +85,9 @@ async def equip_standalone(settings: Settings) -> None:
     if DONE.exists():
         return
     map_disk(settings.data, NodeFaults())
-    await root.run("/sbin/mount-separate", str(settings.node), str(MAPPED), FORGETFUL)
+    await root.run(
+        "/sbin/mount-separate", str(settings.node), str(MAPPED), FORGETFUL, settings.image
+    )
     await root.enter_userland("/sbin/make-separate", str(settings.node))
     await in_userland(_show_root_of_init)
     await _mount_volumes(settings)

@@ -49,7 +49,7 @@ def start(request: StartRequest) -> None:
 def test_a_running_cluster_whose_directory_was_removed_is_left_alone(
     request_: StartRequest,
 ) -> None:
-    (PLACE.runtime / "uml").mkdir(parents=True)
+    PLACE.sockets.mkdir(parents=True)
     with socket.socket(socket.AF_UNIX) as control:
         control.bind(str(PLACE.control))
         control.listen()

@@ -15,7 +15,7 @@ from ssi.host.cluster.answers import ConsoleDetached
 from ssi.host.cluster.requests import Attach, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.supervisor.decisions.member import Dead, Member, Running
 from ssi.host.cluster.supervisor.sessions import run_console
-from ssi.host.uml.console import BEHIND
+from ssi.host.nodes.console import BEHIND
 
 
 def test_output_resumes_when_a_slow_client_has_caught_up() -> None:

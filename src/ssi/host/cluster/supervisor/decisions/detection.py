@@ -16,7 +16,7 @@ from ssi.host.cluster.supervisor.decisions import life
 from ssi.host.cluster.supervisor.decisions.effects import TellCorosync, WriteLog
 from ssi.host.cluster.supervisor.decisions.member import Member
 from ssi.host.cluster.supervisor.decisions.state import State
-from ssi.host.uml.activity import Activity
+from ssi.host.nodes.activity import Activity
 
 AGAIN_S = 0.2
 """The interval between leave messages; corosync drops one that arrives at a bad moment."""

@@ -12,7 +12,7 @@ from ssi.common import totem
 from ssi.common.arbiter import Arbiter, Verdict
 from ssi.common.silence import Silence
 from ssi.common.wire import Value
-from ssi.host.uml.activity import Activity, Doing
+from ssi.host.nodes.activity import Activity, Doing
 
 CUT_OFF = "the node was on the losing side of a network partition"
 

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 
 from ssi.common.arbiter import Arbiter
 from ssi.host.cluster.supervisor.decisions.suspects import CUT_OFF, Decision, Suspects
-from ssi.host.uml.activity import Activity, Doing, sum_up
+from ssi.host.nodes.activity import Activity, Doing
+from ssi.host.uml.activity import sum_up
 
 TOKEN_MS = 2000
 IDLE = Activity(Doing.IDLE, 0)

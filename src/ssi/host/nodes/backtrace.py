@@ -8,12 +8,21 @@ import contextlib
 import logging
 import re
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
+
+from ssi.common.wire import Value
 
 logger = logging.getLogger(__name__)
 
-_FRAME = re.compile(r"\[<([0-9a-f]+)>\] ([\w.]+\+0x[0-9a-f]+)/")
-"""Matches a stack frame, except one with a question mark, which is only a stale address."""
+
+class Frame(Value):
+    """One call on a kernel's stack."""
+
+    location: str
+    """The instruction for addr2line: a hexadecimal address, or a symbol with an offset."""
+    name: str
+    """The function and offset as the kernel printed them; empty if it printed none."""
 
 
 def name_symbols(kernel: Path) -> Path:
@@ -31,17 +40,12 @@ def symbols_of(kernel: Path) -> Path:
     return next((one for one in (name_symbols(kernel), name_lines(kernel)) if one.exists()), kernel)
 
 
-def render_backtrace(console: str, kernel: Path) -> list[str]:
-    """Return the frames of the last panic on a console; with lines, if addr2line finds them."""
-    message, _, trace = console.rpartition("Kernel panic")[2].partition("Call Trace:")
-    frames = _FRAME.findall(trace.partition("Call Trace:")[0])
-    # A return address may belong to the line after the call.
-    calls = (f"{int(address, 16) - 1:x}" for address, _ in frames)
-    addresses = "\n".join([*re.findall(", ip 0x([0-9a-f]+)", message), *calls, ""])
+def render_backtrace(frames: Sequence[Frame], kernel: Path) -> list[str]:
+    """Return the functions of a stack; with their lines, if addr2line finds them."""
     with contextlib.suppress(FileNotFoundError, PermissionError, subprocess.SubprocessError):
         found = subprocess.run(
             ["addr2line", "-fipe", symbols_of(kernel)],
-            input=addresses,
+            input="".join(f"{frame.location}\n" for frame in frames),
             text=True,
             capture_output=True,
             check=True,
@@ -49,10 +53,10 @@ def render_backtrace(console: str, kernel: Path) -> list[str]:
         ).stdout
         if ".c:" in found:
             return re.sub(r"\S*/tree/(\./)?| \(discriminator \d+\)", "", found).splitlines()
-    return [name for _, name in frames]
+    return [frame.name for frame in frames if frame.name]
 
 
-async def log_backtrace(node: int, console: str, kernel: Path) -> None:
+async def log_backtrace(node: int, frames: Sequence[Frame], kernel: Path) -> None:
     """Keep a panic's backtrace in the supervisor's log; the next boot has a new console log."""
-    for line in await asyncio.to_thread(render_backtrace, console, kernel):
+    for line in await asyncio.to_thread(render_backtrace, frames, kernel):
         logger.info("node%d's panic: %s", node, line)

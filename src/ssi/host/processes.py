@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Starts, finds and kills the host processes of a UML kernel, which form one process group."""
+"""Starts, finds and kills processes of the host, mostly by their process groups."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ import contextlib
 import ctypes
 import os
 import signal
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import IO
-
-from ssi.host.probes import find_executable_dir, has_executable_memfd
 
 PR_SET_CHILD_SUBREAPER = 36
 
 GONE_OR_HIDDEN = FileNotFoundError, ProcessLookupError, PermissionError
 """The errors for a process that has exited, or whose PID another user has."""
+
+ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -101,46 +101,47 @@ def reap_group(group: int) -> None:
             pass
 
 
-def _make_environment() -> dict[str, str]:
-    environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
-    # UML would write its stub to /dev/shm, which is noexec in a container.
-    if not has_executable_memfd() and (directory := find_executable_dir()):
-        environment["TMPDIR"] = os.fspath(directory)
-    return environment
-
-
-class UmlProcess:
-    """A running UML kernel."""
+class ProcessGroup:
+    """A running program, such as a kernel, with all the processes that it has started."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self._process = process
 
     @classmethod
     async def start(
-        cls, argv: Sequence[str], *, pass_fds: Sequence[int], log: IO[bytes]
-    ) -> UmlProcess:
-        """Start `argv` as the leader of a new process group; its output goes to `log`."""
+        cls,
+        argv: Sequence[str],
+        *,
+        pass_fds: Sequence[int],
+        log: IO[bytes],
+        environment: Mapping[str, str] = ENVIRONMENT,
+        terminal: tuple[int, int] | None = None,
+    ) -> ProcessGroup:
+        """Start `argv` as the leader of a new process group.
+
+        Its output goes to `log`, unless `terminal` replaces its standard input and output.
+        """
+        stdin, stdout = terminal or (asyncio.subprocess.DEVNULL, log.fileno())
         process = await asyncio.create_subprocess_exec(
             *argv,
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=log,
+            stdin=stdin,
+            stdout=stdout,
             stderr=log,
             pass_fds=pass_fds,
             start_new_session=True,
-            env=_make_environment(),
+            env=environment,
         )
         return cls(process)
 
     @property
     def group(self) -> int:
-        """The process group, which is also the PID of the kernel's first process."""
+        """The process group, which is also the PID of its first process."""
         return self._process.pid
 
     async def wait(self) -> int:
-        """Wait until the kernel and all its processes have exited; return its status."""
+        """Wait for the first process, and then kill the others; return the first one's status."""
         status = await self._process.wait()
-        # UML runs a node's processes as host processes. They survive the first process, and may
-        # still have writes to the shared disk in progress.
+        # The other processes survive the first one, and may have writes to a disk in progress.
         while group_members(self.group):
             send_kill(self.group)
             await asyncio.sleep(0.005)  # the kernel does not report the end of a group
@@ -148,6 +149,6 @@ class UmlProcess:
         return status
 
     async def kill(self) -> None:
-        """Kill the kernel; return when all its processes have exited."""
+        """Kill all processes; return when they have exited."""
         send_kill(self.group)
         await self.wait()

@@ -3,7 +3,7 @@
 
 import struct
 
-from ssi.host.uml.writecache import SECTOR, plan_undo
+from ssi.host.nodes.writecache import SECTOR, plan_undo
 
 
 def make_log(*writes):

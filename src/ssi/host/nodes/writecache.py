@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Simulates a data disk's write cache: after a crash, the host undoes unflushed writes.
 
-The kernel writes through, and logs the old data (uml-disk-undo.patch). The log is in memory, so
-after a failure of the host no old log can undo a flushed write.
+The driver writes through, and logs the old data. The log is in memory, so after a failure of the
+host no old log can undo a flushed write.
 """
 
 from __future__ import annotations

@@ -23,9 +23,5 @@ gdb.events.stop.connect(lambda _: set_paused(b"true"))
 gdb.events.cont.connect(lambda _: set_paused(b"false"))
 gdb.events.exited.connect(lambda _: set_paused(b"false"))
 
-# Signals are the kernel's interrupts and page faults.
-gdb.execute("handle all nostop noprint pass", to_string=True)
-# A panic ends here, with the stack of the fault.
-gdb.Breakpoint("os_dump_core", internal=True)
 set_paused(b"true")
 end

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from ssi.host.uml.process import group_members
+from ssi.host.processes import group_members
 
 
 def test_a_name_need_not_be_text(tmp_path: Path) -> None:

@@ -45,14 +45,14 @@ class PipedConsole(Console):
     """The console of a kernel on this host."""
 
     def __init__(self, log: Path, theirs: contextlib.ExitStack) -> None:
-        """Make the console; `theirs` closes `uml_ends` once the UML process has them."""
+        """Make the console; `theirs` closes `kernel_ends` once the kernel has them."""
         super().__init__(log, self._type)
-        # Pipes: UML writes an echo byte by byte, and a socket has space for only 300 writes.
+        # Pipes: a kernel writes an echo byte by byte, and a socket has space for only 300 writes.
         # A byte that finds no space is not echoed until the next key, if at all.
-        uml_input, self._typing = os.pipe()
-        self._saying, uml_output = os.pipe()
-        self.uml_ends = (uml_input, uml_output)
-        for end in self.uml_ends:
+        kernel_input, self._typing = os.pipe()
+        self._saying, kernel_output = os.pipe()
+        self.kernel_ends = (kernel_input, kernel_output)
+        for end in self.kernel_ends:
             theirs.callback(os.close, end)
         for end in (self._typing, self._saying):
             os.set_blocking(end, False)
@@ -82,7 +82,7 @@ class PipedConsole(Console):
             sent = os.write(self._typing, self._typed) if self._typed else 0
         except BlockingIOError:
             sent = 0
-        except OSError:  # the UML process has closed its end
+        except OSError:  # the kernel has closed its end
             sent = len(self._typed)
         del self._typed[:sent]
         if self._typed:

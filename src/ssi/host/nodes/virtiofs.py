@@ -13,10 +13,8 @@ from pathlib import Path
 from typing import IO
 
 from ssi.host.probes import try_command, try_seccomp
-from ssi.host.uml.process import UmlProcess
+from ssi.host.processes import ProcessGroup
 from ssi.host.volume import Volume
-
-VIRTIO_ID_FS = 26
 
 
 @functools.cache
@@ -54,8 +52,8 @@ def _list_options(volume: Volume, number: int) -> list[str]:
 @contextlib.asynccontextmanager
 async def serving(
     virtiofsd: Sequence[str], volume: Volume, number: int, path: Path, log: IO[bytes]
-) -> AsyncIterator[tuple[int, str]]:
-    """Serve a volume at the socket `path`; yields the server's PID and the kernel's parameter."""
+) -> AsyncIterator[int]:
+    """Serve a volume at the socket `path`; yields the server's process group."""
     with socket.create_server(os.fspath(path), family=socket.AF_UNIX) as listener:
         process = await asyncio.create_subprocess_exec(
             *virtiofsd,
@@ -68,8 +66,8 @@ async def serving(
             start_new_session=True,
         )
     try:
-        yield process.pid, f"virtio_uml.device={path}:{VIRTIO_ID_FS}"
+        yield process.pid
     finally:
         # A dead node's last write must be complete before its locks are released.
-        await UmlProcess(process).kill()
+        await ProcessGroup(process).kill()
         path.unlink(missing_ok=True)
