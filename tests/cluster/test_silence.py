@@ -195,10 +195,25 @@ def test_unread_datagrams_leave_room_for_the_ring(trio: Cluster) -> None:
     assert dict(zip(names.split(), counts.split(), strict=True))["MemErrors"] == "0"
 
 
+# Attaches a filter that drops every datagram to each of corosync's UDP sockets.
+DEAFENS = """
+import contextlib, ctypes, os, socket, struct, sys
+drop = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+corosync = os.pidfd_open(int(sys.argv[1]))
+for number in range(100):
+    with contextlib.suppress(OSError, ValueError):
+        one = socket.socket(fileno=ctypes.CDLL(None).syscall(438, corosync, number, 0))
+        if (one.family, one.type) == (socket.AF_INET, socket.SOCK_DGRAM):
+            one.setsockopt(socket.SOL_SOCKET, 26, struct.pack("HP", 1, ctypes.addressof(drop)))
+"""
+
+
 def test_a_node_that_only_sends_takes_no_other_node_along(trio: Cluster) -> None:
     before = {node: state["pid"] for node, state in trio.status().items() if node != 3}
     with hoarding(trio, 3):
+        # corosync opens new sockets when it loses the token. They can get no memory.
         run_in_ramdisk(trio, 3, "echo 1 1 1 >/proc/sys/net/ipv4/udp_mem")
+        trio.python(3, DEAFENS, run_in_ramdisk(trio, 3, "pidof corosync").out)
         wait_until(lambda: len(trio.status()) < 3, "a node is dead", timeout=120)
     trio.run(1, "sh", "-c", WRITE)
     assert {node: state["pid"] for node, state in trio.status().items()} == before
