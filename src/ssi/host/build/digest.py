@@ -46,7 +46,8 @@ def digest_files(paths: Iterable[Path], top: Path) -> dict[str, str]:
     digests = {}
     for path in paths:
         for file in list_files(path) if path.is_dir() else [path]:
-            digests[os.fspath(file.relative_to(top))] = digest_file(file)
+            # A module's own path has ".." in it if an entry of sys.path does.
+            digests[os.path.normpath(file.relative_to(top))] = digest_file(file)
     return digests
 
 
