@@ -502,4 +502,17 @@ struct ssi_uml_undo_entry {
 	uint64_t offset, length;
 };
 
+/**
+ * DOC: A virtual machine and its host
+ *
+ * The host's disk server offers a device whose first sector carries requests.
+ */
+
+/* lock_disk=PATH: writing this locks a byte of the host's lock file, and reading it gives the error. */
+struct ssi_host_lock {
+	int64_t offset;
+	int32_t type;		/* F_RDLCK, F_WRLCK or F_UNLCK */
+	int32_t error;		/* 0, or errno of F_SETLK */
+};
+
 #endif
