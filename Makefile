@@ -155,7 +155,8 @@ install: $(STAMP) $(XTERM)
 	chmod 644 '$(DESTDIR)$(BASH_COMPLETION)/ssi' '$(DESTDIR)$(ZSH_COMPLETION)/_ssi'
 
 package: setup
-	bin/ssi build all
+	@tools/install-packages $(PACKAGES) qemu
+	bin/ssi build all --driver qemu
 	PYTHONPATH=src $(VENV)/bin/python -P tools/package.py '$(DIST)'
 	PYTHONPATH=src $(VENV)/bin/python -P tools/export_images.py '$(DIST)/images'
 

@@ -24,14 +24,16 @@ from ssi.cli.build import building
 from ssi.cli.completion import render_script
 from ssi.common.errors import SsiError
 from ssi.host.build import native, virtiofsd
-from ssi.host.build.artifacts import find_artifacts
+from ssi.host.build.artifacts import find_artifacts, plan_kernel
 from ssi.host.build.bundles import APT
 from ssi.host.build.digest import digest_file, list_files
 from ssi.host.build.ext4 import MKE2FS
 from ssi.host.build.kernel import add_types
-from ssi.host.build.options import Report
-from ssi.host.build.plan import ensure
-from ssi.host.nodes.backtrace import name_symbols
+from ssi.host.build.options import BuildOptions, Report
+from ssi.host.build.plan import ensure, explain_stale
+from ssi.host.drivers import DEFAULT, DRIVERS
+from ssi.host.nodes.backtrace import name_lines, name_symbols
+from ssi.host.nodes.driver import Driver
 from ssi.host.packages import Need, read_packages
 from ssi.host.paths import TOP
 from ssi.host.probes import read_least_glibc
@@ -39,6 +41,7 @@ from ssi.host.probes import read_least_glibc
 PIP = (sys.executable, "-P", "-m", "pip", "--disable-pip-version-check", "--quiet")
 PROJECT = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]
 LIBRARY = "usr/lib/ssi"
+PROGRAMS = "switch", "uplink", "diskserver"
 GLIBC = {"libc.so.6", "libm.so.6"}
 
 COMMAND = f"""\
@@ -63,7 +66,7 @@ Section: admin
 Priority: optional
 Depends: libc6 (>= 2.{libc}), libslirp0 (>= 4.7), python3 (>= 3.11), python3-zstandard
 Recommends: {extras}
-Suggests: binutils, gdb
+Suggests: binutils, gdb, qemu-system-x86 (>= 1:7.2)
 Description: single system image cluster for Linux, in user space
  ssi makes several Linux kernels behave as one machine, with one file system,
  one process table, and processes that migrate between nodes. It can also run
@@ -103,7 +106,7 @@ def write(path: Path, text: str) -> None:
 
 def find_glibc(shipped: Path) -> int:
     """Return N for the oldest glibc 2.N that can run the shipped programs."""
-    programs = (shipped / name for name in ("linux", "switch", "uplink"))
+    programs = (shipped / name for name in ("linux", *PROGRAMS))
     libraries = native.name_libraries(shipped / "uplink").glob("*")
     return max(map(read_least_glibc, (*programs, *libraries)))
 
@@ -117,6 +120,19 @@ def copy_program(name: str, shipped: Path) -> None:
         if soname not in GLIBC:
             libraries.mkdir(exist_ok=True)
             shutil.copy(path, libraries / soname)
+
+
+def copy_other_kernel(driver: Driver, shipped: Path, *, symbols: bool) -> None:
+    """Copy a further kernel if it is built. Its debug information has only functions and lines."""
+    if explain_stale(artifact := plan_kernel(driver, BuildOptions())):
+        print(f"warning: the packages lack the {artifact.name}", file=sys.stderr)
+        return
+    kernel = artifact.path
+    shutil.copy(kernel, shipped)
+    write(shipped / f"{kernel.name}.digest", digest_file(kernel))
+    if symbols:
+        packed = zstandard.compress(name_lines(kernel).read_bytes(), 9)
+        (shipped / f"{name_symbols(kernel).name}.zst").write_bytes(packed)
 
 
 def make_wheel(work: Path, *, symbols: bool) -> Path:
@@ -135,7 +151,10 @@ def make_wheel(work: Path, *, symbols: bool) -> Path:
         if not path.exists():
             sys.exit("the kernel came without symbols: run `ssi build kernel --force`")
         (shipped / f"{path.name}.zst").write_bytes(zstandard.compress(path.read_bytes(), 9))
-    for name in "switch", "uplink":
+    for driver in DRIVERS:
+        if driver is not DEFAULT:
+            copy_other_kernel(driver, shipped, symbols=symbols)
+    for name in PROGRAMS:
         copy_program(name, shipped)
     for bundle in APT, MKE2FS, virtiofsd.BUNDLE:
         # The cache's archive may lack Debian's newest security updates.

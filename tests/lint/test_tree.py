@@ -93,7 +93,7 @@ def test_packages_are_listed_once_and_have_a_reason() -> None:
     names = [package.name for package in packages]
     assert len(names) == len(set(names))
     assert all(package.reason and package.sign for package in packages)
-    assert {package.need for package in packages} == set(Need) - {Need.MACHINES}
+    assert {package.need for package in packages} == set(Need) - {Need.QEMU, Need.MACHINES}
 
 
 def test_list_of_packages_refuses_an_unknown_need() -> None:

@@ -26,10 +26,11 @@ from ssi.host.build.remembered import MACHINE, recall_source, remember_source
 from ssi.host.cluster.spec import list_kept
 from ssi.host.config import parse_root_size
 from ssi.host.disk import is_root_image
+from ssi.host.drivers import make_driver
+from ssi.host.nodes.choice import NAMES, parse_choice
 from ssi.host.paths import state_dir
 
 SHOWN = {
-    "kernel": ("kernel",),
     "ramdisk": ("userland", "ramdisk"),
     "root": ("userland", "root"),
     "all": ("kernel", "userland", "ramdisk", "root"),
@@ -55,6 +56,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--default-source",
         action="store_true",
         help="forget --source, and use Debian's sources again",
+    )
+    parser.add_argument(
+        "--driver",
+        choices=NAMES,
+        help="build the kernel for this driver; otherwise the first start with it does that",
     )
     parser.add_argument(
         "--machine",
@@ -188,9 +194,10 @@ def _build_images(args: argparse.Namespace) -> list[BuildStatus]:
         parse_root_size(args.size, "--size"),
         args.default_source,
     )
+    driver = make_driver(parse_choice(args.driver, None))
     if not args.status:
         with building() as report:
-            build(args.what, options, report, args.output)
+            build(args.what, options, report, args.output, driver)
         if args.output:
             return [describe_file("root", args.output)]
         if args.origin and list_kept():
@@ -198,7 +205,10 @@ def _build_images(args: argparse.Namespace) -> list[BuildStatus]:
                 "existing clusters keep their own root disks; run `ssi start --new` to use the "
                 "new image"
             )
-    return [one for one in list_status(options) if one.name.split()[0] in SHOWN[args.what]]
+    statuses = list_status(options, driver)
+    if args.what == "kernel":
+        return [one for one in statuses if one.name == driver.build.name]
+    return [one for one in statuses if one.name.split()[0] in SHOWN[args.what]]
 
 
 def run(args: argparse.Namespace) -> int:
@@ -206,6 +216,8 @@ def run(args: argparse.Namespace) -> int:
     if (args.origin or args.output or args.size) and "root" not in MADE[args.what]:
         raise UsageError("--from, -o and --size apply only to `ssi build root`")
     for_machines = args.machine or args.dkms or args.config or args.lsmod
+    if args.driver and (for_machines or "kernel" not in MADE[args.what]):
+        raise UsageError("--driver applies only to the kernel of virtual nodes")
     statuses = _build_for_machines(args) if for_machines else _build_images(args)
     if args.json:
         print_json(statuses)

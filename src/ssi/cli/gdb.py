@@ -17,6 +17,7 @@ from ssi.common.errors import SsiError
 from ssi.common.nodes import parse_node
 from ssi.host.build.kernel import add_types, fetch_sources, lacks_types
 from ssi.host.cluster.client.asking import Conversation, ask, reach
+from ssi.host.cluster.driver import read_driver
 from ssi.host.cluster.requests import GetStatus, Steer
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.nodes.backtrace import symbols_of
@@ -51,7 +52,7 @@ def _find_kernel(place: ClusterPlace, node: int) -> Debuggee:
     [row] = (row for row in ask(place, GetStatus()).nodes if row.node == node)
     if row.host != MAIN:
         raise SsiError(f"node{node} runs on {row.host}, but gdb can only debug a node on this host")
-    debuggee = place.read_driver().find_debuggee(row.pid)
+    debuggee = read_driver(place).find_debuggee(row.pid)
     kernel = debuggee.kernel
     if not kernel.exists() or kernel.parent.samefile(place.state):  # the symbols are gone
         raise SsiError(
@@ -77,8 +78,9 @@ def run(args: argparse.Namespace) -> int:
             )
             add_types(debuggee.kernel, report)
         debuggee = _find_kernel(place, args.node)  # minutes have passed
-    kernel = debuggee.kernel
-    argv = ["gdb", "-q", "-e", str(kernel), "-s", str(symbols_of(kernel)), "-x", str(SCRIPT)]
+    kernel, symbols = debuggee.kernel, symbols_of(debuggee.kernel)
+    program = kernel if debuggee.is_program else symbols
+    argv = ["gdb", "-q", "-e", str(program), "-s", str(symbols), "-x", str(SCRIPT)]
     if args.sources:
         with building() as report:
             argv += ["-d", str(fetch_sources(kernel, report))]

@@ -39,6 +39,8 @@ class Hello(Tagged, kind="hello"):
     boot: str
     version: int = 0
     """The node's PROTOCOL_VERSION. The ramdisks before version 1 send none."""
+    date: float = 0.0
+    """The node's Unix time."""
 
 
 class PhaseReached(Tagged, kind="phase"):
@@ -274,6 +276,12 @@ class Resumed(Tagged, kind="resumed"):
     """All clocks of the cluster were stopped for `paused_s`, and the date must catch up."""
 
     paused_s: float
+
+
+class StepDate(Tagged, kind="step"):
+    """The kernel has booted with a date that is `by_s` behind the host's."""
+
+    by_s: float
 
 
 # -- the fence line ------------------------------------------------------------------------------

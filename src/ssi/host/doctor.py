@@ -29,7 +29,7 @@ from ssi.host.cluster.client.settings import StartSettings, complete
 from ssi.host.cluster.spec import NEW
 from ssi.host.config import Config, read_config
 from ssi.host.disk import is_root_image
-from ssi.host.drivers import DRIVERS
+from ssi.host.drivers import DEFAULT, DRIVERS
 from ssi.host.packages import Need, read_packages
 from ssi.host.paths import IS_PACKAGE, SHIPPED
 from ssi.host.trial import Trial, temporary_cache, try_kernel, try_switch, try_uplink
@@ -49,28 +49,28 @@ def _list_unbuilt(plan: StartPlan, settings: StartSettings, config: Config) -> t
     if IS_PACKAGE:
         return plan.unbuilt
     built = find_artifacts()
-    has_own = (config.kernel or built.kernel) and (config.ramdisk or built.ramdisk)
+    has_own = (plan.kernel or built.kernel) and (config.ramdisk or built.ramdisk)
     if plan.image or (settings.project and settings.project.root):
-        return () if has_own else OWN
-    return (*OWN, "root")
+        return plan.unbuilt if has_own else (*OWN, *plan.unbuilt)
+    return (*OWN, "root", *plan.unbuilt)
 
 
-def _choose_image(name: str, given: Path | None, build: PendingBuild) -> Path | None:
-    """Return the kernel or the ramdisk that a start would use, if it exists already."""
-    if SHIPPED.exists() and name in build.copied and not given:
-        return SHIPPED / {"kernel": "linux", "ramdisk": "ramdisk.zst"}[name]
-    built = find_artifacts()
-    return given or (built.kernel if name == "kernel" else built.ramdisk)
+def _choose_image(name: str, built: Path | None, shipped: str, build: PendingBuild) -> Path | None:
+    """Return the kernel or the ramdisk that a start would use by default, if it exists already."""
+    return SHIPPED / shipped if SHIPPED.exists() and name in build.copied else built
 
 
 def _try_images(plan: StartPlan, config: Config, build: PendingBuild) -> Iterator[Check]:
-    kernel = _choose_image("kernel", config.kernel, build)
-    ramdisk = _choose_image("ramdisk", config.ramdisk, build)
+    built, own = find_artifacts(plan.driver), plan.driver.build
+    kernel = plan.kernel or _choose_image(own.name, built.kernel, Path(own.file).name, build)
+    ramdisk = config.ramdisk or _choose_image("ramdisk", built.ramdisk, "ramdisk.zst", build)
     if kernel and ramdisk:
-        yield from try_kernel(Trial(kernel, ramdisk, plan.guarded, bool(plan.volumes)))
+        trial = Trial(kernel, ramdisk, plan.guarded, bool(plan.volumes), plan.choice.accelerator)
+        yield from try_kernel(trial)
     else:
         problem = "not tried: this copy of ssi has not built its kernel and ramdisk yet"
-        remedy = "run `ssi build all`, and then `ssi doctor` again"
+        option = "" if plan.driver is DEFAULT else f" --driver {plan.driver.name}"
+        remedy = f"run `ssi build all{option}`, and then `ssi doctor` again"
         yield failed("kernel", Need.RUN, problem, remedy, required=False)
     if "root" in build.made and not IS_PACKAGE:
         remedy = "run `ssi build all` before the first start"
@@ -91,7 +91,7 @@ def _try_programs(
         yield try_uplink(required=bool(settings.options.publish) or plan.installs)
         yield check_mirror(probe_mirror, required=build.downloads or plan.installs)
     for driver in DRIVERS:
-        yield from driver.examine_extras(guarded=plan.guarded)
+        yield from driver.examine_extras()
     yield _check_python()
 
 
@@ -117,7 +117,9 @@ def examine_host(*, shipped: bool = False) -> list[Check]:
         remedy = "meet the missing requirements first"
         checks.append(failed("kernel", Need.RUN, "not tried", remedy, required=False))
     else:
-        checks += _try_programs(plan, settings, config, build)
+        done = {one.name for one in checks}
+        tried = _try_programs(plan, settings, config, build)
+        checks += [one for one in tried if one.name not in done]
     needed = list_needed_packages(build)
     packages = read_packages(shipped=shipped and not needed)
     return checks + [check_package(one, required=one in needed) for one in packages]

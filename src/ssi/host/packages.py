@@ -37,6 +37,7 @@ FOR_DNF = {
     "libc6-dev": "glibc-devel glibc-static",
     "xz-utils": "xz",
     "libslirp-dev": "libslirp-devel",
+    "libelf-dev": "elfutils-libelf-devel",
     "uidmap": "shadow-utils",
     "debian-archive-keyring": "debian-keyring",
     "musl-tools": "musl-gcc",
@@ -56,6 +57,7 @@ class Need(enum.Enum):
     RUN = "run"
     BUILD = "build"
     TEST = "test"
+    QEMU = "qemu"
     MACHINES = "machines"
     EXTRA = "extra"
     OFFER = "offer"
@@ -87,8 +89,9 @@ def parse_packages(text: str) -> list[NeededPackage]:
 
 
 def read_packages(*, shipped: bool = False) -> list[NeededPackage]:
-    """Return the packages for virtual nodes; with `shipped`, omit those to compile and test."""
-    listed = [one for one in parse_packages(LIST.read_text()) if one.need is not Need.MACHINES]
+    """Return the packages for UML nodes; with `shipped`, omit those to compile and test."""
+    rare = Need.QEMU, Need.MACHINES
+    listed = [one for one in parse_packages(LIST.read_text()) if one.need not in rare]
     return [
         one
         for one in listed

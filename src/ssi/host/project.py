@@ -16,10 +16,11 @@ from ssi.common.textfile import decode_text
 from ssi.common.wire import Value
 from ssi.host.config import parse_data, parse_root_size, parse_setting
 from ssi.host.net.published import parse_published
+from ssi.host.nodes.choice import parse_choice
 from ssi.host.volume import parse_volume
 
 NAME = "ssi.toml"
-SINGLE = "nodes", "memory", "swap", "cpus", "data", "setup", "root", "size"
+SINGLE = "nodes", "memory", "swap", "cpus", "data", "setup", "root", "size", "driver", "accel"
 LISTS = "packages", "inputs", "volumes", "ports"
 FLAGS = ("separate",)
 KEYS = *SINGLE, *LISTS, *FLAGS
@@ -83,6 +84,7 @@ def _parse(file: Path) -> Project:
     parse_data(single.get("data"))
     for key in "memory", "swap", "cpus":
         parse_setting(key.upper(), single.get(key), key)
+    parse_choice(single.get("driver"), single.get("accel"))
     for port in ports:
         parse_published(port)
     for package in packages:

@@ -51,6 +51,7 @@ class Trial(Value):
     ramdisk: Path
     guarded: bool
     needs_volume: bool
+    accelerator: str
 
 
 @contextlib.contextmanager
@@ -104,6 +105,7 @@ def _boot(trial: Trial, directory: Path, volumes: Sequence[Path]) -> str:
         DEADLINE_S,
         volumes=volumes,
         guarded=trial.guarded,
+        accelerator=trial.accelerator,
     )
     failure = boot_once(boot, log, lambda _: None)
     return failure and f"{failure}: {_summarize(log)}"

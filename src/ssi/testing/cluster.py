@@ -78,6 +78,7 @@ class Cluster:
         nodes: int | None = None,
         *,
         separate: bool | None = None,
+        driver: str | None = None,
         memory: int | str | None = None,
         data: int | str | None = None,
         volumes: Sequence[str] = (),
@@ -89,10 +90,11 @@ class Cluster:
         """The arguments correspond to options of `ssi start`.
 
         They override the settings in `file`, which is ./ssi.toml by default. `separate=True` starts
-        standalone nodes. `memory` and `data` are sizes for each node, in MiB or with a unit. `data`
-        is 1G by default, or 4G for standalone nodes. `volumes` and `ports` are lists of values for
-        `--volume` and `--publish`. With `wait`, the start also waits for the services. `options` is
-        a list of any further arguments for `ssi start`.
+        standalone nodes. `driver` is "uml", which is the default, or "qemu". `memory` and `data`
+        are sizes for each node, in MiB or with a unit. `data` is 1G by default, or 4G for
+        standalone nodes. `volumes` and `ports` are lists of values for `--volume` and `--publish`.
+        With `wait`, the start also waits for the services. `options` is a list of any further
+        arguments for `ssi start`.
         """
         # Import late, because every run of pytest loads this file.
         from ssi.host.cluster.client.options import StartOptions  # noqa: PLC0415
@@ -115,6 +117,7 @@ class Cluster:
             publish=[*map(str, check_list("ports", ports))],
             new=True,
             separate=separate,
+            driver=driver,
         )
         self._waits = wait
         self.number = 0

@@ -13,7 +13,9 @@ from ssi.host.cluster import requests as r
 from ssi.host.net.faults import Heal
 
 LINES = {
-    m.Hello(1, False, "b", 1): '"is":"hello","node":1,"restarted":false,"boot":"b","version":1',
+    m.Hello(
+        1, False, "b", 1
+    ): '"is":"hello","node":1,"restarted":false,"boot":"b","version":1,"date":0.0',
     m.PhaseReached("ring", 1.5): '"is":"phase","name":"ring","uptime":1.5',
     m.PhaseReached("left"): '"is":"phase","name":"left"',
     m.RingChanged(4, True, (1,)): '"is":"view","ring":4,"quorate":true,"members":[1]',

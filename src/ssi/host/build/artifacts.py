@@ -24,6 +24,8 @@ from ssi.host.build.root import ORIGIN, root_artifact, software_artifact
 from ssi.host.build.shipped import PACKAGE, is_unpacked, prefer_shipped
 from ssi.host.build.supplied import take_supplied
 from ssi.host.build.userland import download_packages, userland_artifact
+from ssi.host.drivers import DEFAULT, DRIVERS
+from ssi.host.nodes.driver import Driver
 from ssi.host.paths import SHIPPED, cache_dir
 
 MADE = {
@@ -62,19 +64,43 @@ def _existing(path: Path) -> Path | None:
     return path if path.exists() else None
 
 
-def find_artifacts() -> Artifacts:
+def find_artifacts(driver: Driver = DEFAULT) -> Artifacts:
     """Return the built artifacts without checking whether they are stale, which is slow."""
     images = cache_dir() / "images"
     return Artifacts(
-        _existing(images / "kernel/linux"),
+        _existing(images / driver.build.file),
         _existing(images / RAMDISK),
         _existing(images / f"root/{SUITE}/root.img"),
         _existing(images / f"root/{SUITE}/software.tar"),
     )
 
 
+def _choose_source(options: BuildOptions) -> Path | None:
+    return options.source or (None if options.default_source else recall_source(VIRTUAL))
+
+
+def plan_kernel(driver: Driver, options: BuildOptions) -> Artifact:
+    """Return the artifact of a driver's kernel."""
+    source = _choose_source(options)
+    kernel = kernel_artifact(source, driver)
+    return kernel if source and SHIPPED.exists() else prefer_shipped(kernel, force=options.force)
+
+
+def needs_own_kernel(driver: Driver) -> bool:
+    """Return whether a start must first build a kernel that `ssi build all` leaves out."""
+    return driver is not DEFAULT and bool(explain_stale(plan_kernel(driver, BuildOptions())))
+
+
+def _plan_with(
+    names: Collection[str], options: BuildOptions, forced: Collection[str] = ()
+) -> dict[str, Artifact]:
+    """Return the usual artifacts, and those kernels of other drivers that are among `names`."""
+    others = (one for one in DRIVERS if one is not DEFAULT and one.build.name in names)
+    return _plan(options, forced) | {one.build.name: plan_kernel(one, options) for one in others}
+
+
 def _plan(options: BuildOptions, forced: Collection[str] = ()) -> dict[str, Artifact]:
-    source = options.source or (None if options.default_source else recall_source(VIRTUAL))
+    source = _choose_source(options)
 
     def choose(artifact: Artifact, users_source: Path | None) -> Artifact:
         if users_source and SHIPPED.exists():
@@ -149,7 +175,7 @@ def _describe_work(
 
 def describe_build(names: Collection[str]) -> PendingBuild:
     """Return what `build_named` would have to do with the default options."""
-    plan = _plan(options := BuildOptions())
+    plan = _plan_with(names, options := BuildOptions())
     return _describe_work([plan[name] for name in names], (), options)
 
 
@@ -225,16 +251,19 @@ def build_named(
 ) -> None:
     """Build the stale artifacts in `names` and their dependencies, a root image as `output`."""
     forced_names = names if options.force else ()
-    plan = _plan(options, forced_names)
+    plan = _plan_with(names, options, forced_names)
     needed = [name for name in OWN if name in names or "root" in names]
     if take_supplied([plan[name] for name in needed if name not in forced_names], report):
-        plan = _plan(options, forced_names)
+        plan = _plan_with(names, options, forced_names)
     wanted = [plan[name] for name in names if name in plan]
     forced = wanted if options.force else []
     _expire_sources(wanted, forced)
     require_build(work := _describe_work(wanted, forced, options))
-    if "kernel" in needed or "kernel" in work.made:
+    if "kernel" in needed or any(one.name == "kernel" for one in _walk(wanted)):
         _build_kernel(plan["kernel"], options, report, work, force=plan["kernel"] in forced)
+    for kernel in wanted:
+        if kernel.name.startswith("kernel "):
+            _build_kernel(kernel, options, report, PendingBuild(), force=kernel in forced)
     # The installation of a userland keeps only one CPU busy.
     with _compile_patched(wanted, report):
         for userland in _list_userlands(wanted):
@@ -251,9 +280,17 @@ def build_named(
         ensure(plan["root"], report, force=options.force or bool(options.origin))
 
 
-def build(what: str, options: BuildOptions, report: Report, output: Path | None = None) -> None:
-    """Build the target `what` in MADE."""
-    build_named(MADE[what], options, report, output)
+def build(
+    what: str,
+    options: BuildOptions,
+    report: Report,
+    output: Path | None = None,
+    driver: Driver = DEFAULT,
+) -> None:
+    """Build the target `what` in MADE. `driver` chooses the kernel, or adds one to "all"."""
+    kernel = driver.build.name
+    names = {"kernel": (kernel,), "all": (*MADE["all"], kernel)}.get(what, MADE[what])
+    build_named(dict.fromkeys(names).keys(), options, report, output)
 
 
 def describe_file(name: str, path: Path, stale: str = "") -> BuildStatus:
@@ -261,7 +298,7 @@ def describe_file(name: str, path: Path, stale: str = "") -> BuildStatus:
     return BuildStatus(name, str(path), stale, path.stat().st_blocks * 512 if path.exists() else 0)
 
 
-def list_status(options: BuildOptions) -> list[BuildStatus]:
-    """Return the status of each artifact."""
-    artifacts = _plan(options).values()
+def list_status(options: BuildOptions, driver: Driver = DEFAULT) -> list[BuildStatus]:
+    """Return the status of each artifact that a cluster with this driver needs."""
+    artifacts = _plan_with([driver.build.name], options).values()
     return [describe_file(one.name, one.path, explain_stale(one) or "") for one in artifacts]

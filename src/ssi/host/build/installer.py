@@ -17,6 +17,7 @@ from ssi.common.hostmessages import PROTOCOL_VERSION
 from ssi.common.wire import Value
 from ssi.host.build.oneoff import boot_once, render_tail
 from ssi.host.build.plan import full_disk, read_record
+from ssi.host.nodes.choice import AUTO
 from ssi.host.nodes.specs import Boot, Disk
 
 DEADLINE_S = 300.0
@@ -41,6 +42,7 @@ class Installation(Value):
     """A tar with our own files."""
     userland: Path | None = None
     """A tar with the distribution's files. None to upgrade only our files on an existing disk."""
+    accelerator: str = AUTO
 
 
 def describe_boot(spec: Installation) -> Boot:
@@ -52,7 +54,14 @@ def describe_boot(spec: Installation) -> Boot:
         extra = ["ssi.table=ssi:root", f"ssi.journals={JOURNALS}", f"ssi.journal_mib={JOURNAL_MIB}"]
     deadline_s = DEADLINE_S + (spec.userland or spec.software).stat().st_size / SLOWEST
     return Boot(
-        spec.kernel, spec.ramdisk, "/sbin/install-root", disks, MEMORY_MIB, deadline_s, extra
+        spec.kernel,
+        spec.ramdisk,
+        "/sbin/install-root",
+        disks,
+        MEMORY_MIB,
+        deadline_s,
+        extra,
+        accelerator=spec.accelerator,
     )
 
 

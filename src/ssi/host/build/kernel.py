@@ -8,6 +8,7 @@ import functools
 import os
 import re
 import shutil
+from collections.abc import Collection
 from pathlib import Path
 
 from ssi.common.errors import BuildError
@@ -16,7 +17,15 @@ from ssi.host.build.command import Command, find_tool, require_tools, run
 from ssi.host.build.digest import digest_files
 from ssi.host.build.options import Report
 from ssi.host.build.patches import read_kernel_version
-from ssi.host.build.plan import Artifact, explain_disk, explain_stale, locked, make_work_dir, remove
+from ssi.host.build.plan import (
+    Artifact,
+    HostError,
+    explain_disk,
+    explain_stale,
+    locked,
+    make_work_dir,
+    remove,
+)
 from ssi.host.build.releases import find_version
 from ssi.host.build.remembered import VIRTUAL, recall_source
 from ssi.host.build.source import HEADERS_IN_TREE, source_inputs, use_sources
@@ -24,6 +33,7 @@ from ssi.host.disk import copy_disk
 from ssi.host.drivers import DEFAULT, find_driver
 from ssi.host.nodes.backtrace import name_lines, name_symbols
 from ssi.host.nodes.driver import Driver
+from ssi.host.packages import LIST, parse_packages, render_commands
 from ssi.host.paths import TOP, cache_dir
 
 TOOLS = ("make", "gcc", "ld", "ar", "strip", "flex", "bison", "bc", "perl", "patch")
@@ -199,12 +209,22 @@ def fetch_sources(kernel: Path, report: Report) -> Path:
         return use_sources(work, find_source(kernel, report), report, lambda tree: tree)
 
 
+def _require_packages(names: Collection[str]) -> None:
+    known = parse_packages(LIST.read_text())
+    if absent := [one for one in known if one.name in names and not one.find()]:
+        raise HostError(
+            f"not installed: {', '.join(one.name for one in absent)}",
+            hint=", or ".join(render_commands(absent)),
+        )
+
+
 def kernel_artifact(source: Path | None, driver: Driver = DEFAULT) -> Artifact:
     """Return the artifact of a driver's kernel from `source`, or from Debian's sources."""
     plan = driver.build
 
     def build(work: Path, report: Report) -> Path:
         require_tools(*TOOLS)
+        _require_packages(plan.packages)
         make = functools.partial(_make_linux, driver, LINES, report)
         tree = use_sources(work, source, report, make)
         _keep_lines(tree / plan.unstripped, cache_dir() / "images" / plan.file)

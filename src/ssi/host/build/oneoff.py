@@ -14,8 +14,9 @@ from pathlib import Path
 
 from ssi.host.blocking import run_blocking
 from ssi.host.build.plan import held_locks
-from ssi.host.drivers import find_driver
-from ssi.host.nodes.specs import Boot
+from ssi.host.drivers import DEFAULT, make_driver, match_driver
+from ssi.host.nodes.choice import DriverChoice
+from ssi.host.nodes.specs import Boot, BootPlace
 from ssi.host.paths import is_plain
 
 PREFIX = "ssi-install: "
@@ -50,15 +51,17 @@ def run_kernel(
 
     The console goes to `log`, and the kernel keeps the descriptors `held` open.
     """
-    driver = find_driver(boot.kernel)
+    driver = make_driver(
+        DriverChoice((match_driver(boot.kernel) or DEFAULT).name, boot.accelerator)
+    )
+    deadline_s = boot.deadline_s and boot.deadline_s * driver.features.slowness
 
     async def run(directory: Path) -> str:
         try:
-            with log.open("wb") as file:
-                async with asyncio.timeout(boot.deadline_s):
-                    panic = await driver.run_once(boot, directory, file, held, on_report)
+            async with asyncio.timeout(deadline_s):
+                panic = await driver.run_once(boot, BootPlace(directory, log, held), on_report)
         except TimeoutError:
-            return f"the kernel was not ready within {boot.deadline_s:.0f} s"
+            return f"the kernel was not ready within {deadline_s:.0f} s"
         return panic and f"the kernel stopped: {panic}"
 
     base = tempfile.gettempdir()

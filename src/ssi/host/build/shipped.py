@@ -67,7 +67,7 @@ def adopt(artifact: Artifact, file: Path, digest: str) -> Artifact:
 
 def prefer_shipped(artifact: Artifact, *, force: bool) -> Artifact:
     """Return the package's file in place of `artifact`, if this copy or the cache has that file."""
-    if SHIPPED.exists():
+    if (SHIPPED / artifact.path.name).exists():
         return adopt(artifact, SHIPPED / artifact.path.name, _read_digest(artifact.path.name))
     before, _ = read_record(artifact.path) or ({}, "")
     is_adopted = before == {**list_portable_inputs(artifact), PACKAGE: before.get(PACKAGE)}

@@ -11,15 +11,17 @@ import re
 import shutil
 import zlib
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.wire import Value
-from ssi.host import drivers
 from ssi.host.cluster.kinds import SINGLE_IMAGE, ClusterKind, choose_kind
-from ssi.host.nodes.driver import Driver
+from ssi.host.nodes.choice import AUTO, UML, DriverChoice
 from ssi.host.paths import make_own, runtime_dir, state_dir
+
+if TYPE_CHECKING:
+    from ssi.host.nodes.driver import Driver
 
 FIRST_ID = 10001
 LAST_ID = 19999
@@ -67,6 +69,11 @@ class ClusterSpec(Value):
     """The digest of the packages and the set-up script that were applied to the root disk."""
     owner: int = 0
     """The PID of a process whose exit stops and deletes the cluster; 0 for none."""
+    driver: str = UML
+    accel: str = AUTO
+    """The accelerator that the user has asked for."""
+    used_accel: str = AUTO
+    """The accelerator that the start has chosen for all hosts."""
     kind: ClusterKind = SINGLE_IMAGE
     warns_of_bypass: bool = True
     """Whether the first fault warns that programs can bypass it: the user has chosen no kind."""
@@ -81,9 +88,17 @@ class ClusterSpec(Value):
         kind = choose_kind(separate=separate)
         return dataclasses.replace(self, kind=kind, warns_of_bypass=separate is None)
 
+    @property
+    def choice(self) -> DriverChoice:
+        """The driver and its accelerator."""
+        return DriverChoice(self.driver, self.used_accel)
+
     def choose_driver(self) -> Driver:
         """Return the driver that runs the nodes."""
-        return drivers.DEFAULT
+        # Import late, because each command loads this module, and few need a driver.
+        from ssi.host.drivers import make_driver  # noqa: PLC0415
+
+        return make_driver(self.choice)
 
     @property
     def is_durable(self) -> bool:
@@ -198,11 +213,6 @@ class ClusterPlace:
         """Return the kind of the last start; the default kind if `read_spec` finds none."""
         spec = self.read_spec()
         return spec.kind if spec else SINGLE_IMAGE
-
-    def read_driver(self) -> Driver:
-        """Return the driver of the last start; the default driver if `read_spec` finds none."""
-        spec = self.read_spec()
-        return spec.choose_driver() if spec else drivers.DEFAULT
 
     def data(self, node: int) -> Path:
         """Return a node's data disk."""

@@ -10,13 +10,13 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection, Iterator, Sequence
 from pathlib import Path
-from typing import IO, Protocol
+from typing import Protocol
 
 from ssi.common.wire import Value
 from ssi.host.checks import Check
 from ssi.host.nodes.backtrace import Frame
 from ssi.host.nodes.node import Attachments, VirtualNode
-from ssi.host.nodes.specs import Boot, NodeSpec
+from ssi.host.nodes.specs import Boot, BootPlace, NodeSpec
 
 
 class Features(Value):
@@ -24,8 +24,10 @@ class Features(Value):
 
     guards_several_cpus: bool
     """Whether a node with several CPUs can keep its users out of the kernel's memory."""
+    has_exact_date: bool
+    """Whether a kernel boots with the host's date. If not, the supervisor corrects the date."""
     slowness: int
-    """The factor by which the default token timeout is longer than on the host's own CPUs."""
+    """The factor for the default token timeout, and for the time that a boot may take."""
     host_mib: int
     """The memory that each node needs on the host, in addition to what its kernel uses."""
 
@@ -46,6 +48,8 @@ class KernelBuild(Value):
     """The file in the tree that boots; None if that is `unstripped`, without its symbols."""
     objects: int
     """The approximate number of object files."""
+    packages: tuple[str, ...] = ()
+    """The host's packages that only this kernel's build needs."""
 
 
 class Debuggee(Value):
@@ -53,6 +57,8 @@ class Debuggee(Value):
 
     kernel: Path
     """The file that the node has booted, which may no longer exist."""
+    is_program: bool
+    """Whether gdb can read that file as an executable."""
     commands: Sequence[str]
     """The commands with which gdb stops the kernel and takes control."""
 
@@ -70,6 +76,9 @@ class Runner(Protocol):
 
     async def resume(self) -> None:
         """Undo `pause`, even if it has failed."""
+
+    def end_debugging(self, kernel: int) -> None:
+        """Note that the debugger of the node with this process group has exited."""
 
     def read_clock(self) -> float:
         """Return the monotonic time without the pauses, in seconds."""
@@ -90,13 +99,17 @@ class Driver(Protocol):
     """A part of the command line of each process that writes to a cluster's root disk."""
 
     @property
+    def accelerator(self) -> str:
+        """The accelerator that the driver uses on this host; "auto" if it has no choice."""
+
+    @property
     def features(self) -> Features:
         """The driver's features on this host."""
 
     def examine_host(self, *, guarded: bool = False, cpus: int = 1) -> Iterator[Check]:
         """Check that this host can run nodes with these settings."""
 
-    def examine_extras(self, *, guarded: bool) -> Iterator[Check]:
+    def examine_extras(self) -> Iterator[Check]:
         """Check for the features of this host that a start with other settings could use."""
 
     def is_kernel(self, path: Path) -> bool:
@@ -114,19 +127,10 @@ class Driver(Protocol):
     def open_runner(self, cpus: int, find_program: Callable[[str], Path]) -> Runner:
         """Return a runner for nodes with `cpus` CPUs, which may use our programs in native/."""
 
-    async def run_once(
-        self,
-        boot: Boot,
-        directory: Path,
-        log: IO[bytes],
-        held: Sequence[int],
-        on_report: Callable[[str], None],
-    ) -> str:
+    async def run_once(self, boot: Boot, place: BootPlace, on_report: Callable[[str], None]) -> str:
         """Run a kernel until it exits; return the message of its panic, or an empty string.
 
-        `directory` is empty, and has a short and plain path. The console goes to `log`, the kernel
-        keeps the descriptors `held` open, and `on_report` gets each line from the init program.
-        Cancelling this call kills the kernel.
+        `on_report` gets each line from the init program. Cancelling this call kills the kernel.
         """
 
     def is_stray(self, group: int, members: Collection[int], directory: Path) -> bool:

@@ -75,9 +75,9 @@ class KernelEnds(Value):
     """The line that carries the streams of commands."""
     network: int
 
-    def list_all(self) -> list[int]:
-        """Return all the descriptors."""
-        return [*self.console, self.line, self.fence, self.streams, self.network]
+    def list_sockets(self) -> list[int]:
+        """Return all the descriptors but the console's."""
+        return [self.line, self.fence, self.streams, self.network]
 
 
 class Wires(Value):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from ssi.common.addresses import MTU
 from ssi.common.wire import Value
+from ssi.host.nodes.choice import AUTO
 
 
 class Disk(Value):
@@ -80,3 +81,15 @@ class Boot(Value):
     is_dry: bool = False
     """Whether the writes to the first disk are discarded at the end."""
     guarded: bool = False
+    accelerator: str = AUTO
+
+
+class BootPlace(Value):
+    """Where the kernel of a `Boot` runs."""
+
+    directory: Path
+    """An empty directory with a short and plain path."""
+    log: Path
+    """The file for the console's output."""
+    held: Sequence[int]
+    """Descriptors that the kernel keeps open as long as it runs, such as locks."""

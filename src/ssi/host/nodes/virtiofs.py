@@ -39,7 +39,7 @@ def _list_options(volume: Volume, number: int) -> list[str]:
         "--cache=never",
         "--inode-file-handles=never",
         "--no-announce-submounts",
-        "--xattr",  # for the owners: uml-virtiofs-owners.patch
+        "--xattr",  # for the owners: virtiofs-owners.patch
         "--log-level=error",
         *(["--readonly"] if volume.read_only else []),
     ]

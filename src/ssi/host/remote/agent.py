@@ -16,10 +16,10 @@ from ssi.common.errors import SsiError
 from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher
 from ssi.common.wire import Message
-from ssi.host import drivers
 from ssi.host.build import native
 from ssi.host.capacity import check_room
 from ssi.host.checks import require
+from ssi.host.drivers import make_driver
 from ssi.host.net.switch import Network, PortKind, Switch
 from ssi.host.nodes.console import BEHIND
 from ssi.host.nodes.driver import Runner
@@ -116,8 +116,11 @@ class Agent:
     async def _check(self, request: CheckHost) -> Message:
         self._pieces.clear()
         check_room(request.nodes, len(self._nodes))
-        checks = drivers.DEFAULT.examine_host(guarded=request.guarded, cpus=request.cpus)
-        await asyncio.to_thread(require, checks)
+        if request.driver:
+            checks = make_driver(request.driver).examine_host(
+                guarded=request.guarded, cpus=request.cpus
+            )
+            await asyncio.to_thread(require, checks)
         missing = [name for name in request.files if not await asyncio.to_thread(store.has, name)]
         return {"missing": missing}
 
@@ -134,7 +137,7 @@ class Agent:
                 hint="a remote host needs a C library that is at least as new as the main host's",
             )
         self._switch = await stack.enter_async_context(Switch.running(program))
-        self._runner = drivers.DEFAULT.open_runner(request.cpus_each, native.program)
+        self._runner = make_driver(request.driver).open_runner(request.cpus_each, native.program)
         listener = stack.enter_context(socket.create_server(path, family=socket.AF_UNIX))
         self._group.create_task(self._keep_trunk(stack, listener))
         self._group.create_task(self._runner.watch())

@@ -19,6 +19,7 @@ from ssi.common.wire import Message
 from ssi.host.build import native
 from ssi.host.net.faults import Faults
 from ssi.host.net.switch import Network, Switch, SwitchLost
+from ssi.host.nodes.choice import DriverChoice
 from ssi.host.nodes.node import VirtualNode, wrap_socket
 from ssi.host.remote import store
 from ssi.host.remote.messages import (
@@ -75,14 +76,14 @@ class RemoteHost:
         self._messages.on(Sampled, self._on_node_message)
         self._messages.on(KernelEnded, self._on_node_message)
 
-    async def run(self, cpus_each: int) -> None:
+    async def run(self, cpus_each: int, driver: DriverChoice) -> None:
         """Open the link, and serve it until it fails, or until cancelled."""
         cause: BaseException = SsiError("the cluster has stopped")
         try:
             with contextlib.ExitStack() as stack:
                 async with log_in(self.name) as session, asyncio.TaskGroup() as group:
                     self._link = await wrap_socket(stack, session.stream.dup())
-                    group.create_task(self._keep_trunk(cpus_each, session))
+                    group.create_task(self._keep_trunk(cpus_each, driver, session))
                     await converse(self._link, self._take, HOST_SILENT_S)
                     raise NodeLost(await session.explain_end())
         except* (SsiError, OSError) as errors:
@@ -92,10 +93,10 @@ class RemoteHost:
                 await self._switch.detach_trunk(self.trunk)
             self._lose(cause)
 
-    async def _keep_trunk(self, cpus_each: int, agent: Session) -> None:
+    async def _keep_trunk(self, cpus_each: int, driver: DriverChoice, agent: Session) -> None:
         files = read_files(switch=native.program("switch"))
         await self._copy(CheckHost(0, list(files)), files, lambda _: None)
-        answer = await self._ask(OpenSwitch(min(files), cpus_each))
+        answer = await self._ask(OpenSwitch(min(files), cpus_each, driver))
         async with log_in(self.name, wire.get_text(answer, "socket")) as session:
             fd = session.stream.fileno()
             await self._switch.attach_trunk(self.trunk, fd, fd)

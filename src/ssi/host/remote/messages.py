@@ -14,6 +14,7 @@ from ssi.common.tagged import Tagged
 from ssi.common.wire import Message
 from ssi.host.net.faults import Faults
 from ssi.host.nodes.activity import Activity
+from ssi.host.nodes.choice import DriverChoice
 
 GREETING = b"ssi: the agent listens\n"
 """Marks the end of whatever the user's shell prints at login."""
@@ -38,6 +39,8 @@ class CheckHost(Tagged, kind="check"):
     files: Sequence[Stored]
     guarded: bool = False
     cpus: int = 1
+    driver: DriverChoice | None = None
+    """None if no node is about to start."""
 
 
 class Keep(Tagged, kind="keep"):
@@ -51,6 +54,7 @@ class OpenSwitch(Tagged, kind="open"):
 
     switch: Stored
     cpus_each: int
+    driver: DriverChoice
 
 
 class SetFaults(Tagged, kind="faults"):

@@ -49,6 +49,7 @@ SOURCES = (
     "host/remote/*.py",
     "host/net/*.py",
     "host/nodes/*.py",
+    "host/qemu/*.py",
     "host/uml/*.py",
     "host/build/__init__.py",
     "host/build/digest.py",

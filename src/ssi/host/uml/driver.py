@@ -11,6 +11,7 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError
 from ssi.host.nodes.backtrace import Frame
+from ssi.host.nodes.choice import AUTO, UML
 from ssi.host.nodes.driver import Debuggee, Features, KernelBuild, Runner
 from ssi.host.processes import read_proc
 from ssi.host.uml import probes, runner
@@ -26,10 +27,11 @@ _FRAME = re.compile(r"\[<([0-9a-f]+)>\] ([\w.]+\+0x[0-9a-f]+)/")
 class UmlDriver:
     """Implements `Driver`."""
 
-    name = "uml"
+    name = UML
+    accelerator = AUTO
     build = KernelBuild("kernel", "kernel/linux", "um", "linux", "linux", None, objects=1200)
     disk_marker = "ubd0c="
-    features = Features(guards_several_cpus=False, slowness=1, host_mib=0)
+    features = Features(guards_several_cpus=False, has_exact_date=True, slowness=1, host_mib=0)
 
     examine_host = staticmethod(probes.examine_kernel)
     examine_extras = staticmethod(probes.examine_extras)
@@ -71,7 +73,7 @@ class UmlDriver:
             'python gdb.Breakpoint("os_dump_core", internal=True)',
             f"attach {group}",
         ]
-        return Debuggee(Path(f"/proc/{group}/exe").readlink(), commands)
+        return Debuggee(Path(f"/proc/{group}/exe").readlink(), is_program=True, commands=commands)
 
     def find_frames(self, console: str) -> list[Frame]:
         message, _, trace = console.rpartition("Kernel panic")[2].partition("Call Trace:")

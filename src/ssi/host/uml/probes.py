@@ -74,7 +74,6 @@ def examine_kernel(*, guarded: bool = False, cpus: int = 1) -> Iterator[Check]:
     yield check_ptrace(required=True) if guarded else _check_seccomp(cpus)
 
 
-def examine_extras(*, guarded: bool) -> Iterator[Check]:
-    """Check for ptrace, unless `examine_kernel` has required it."""
-    if not guarded:
-        yield check_ptrace(required=False)
+def examine_extras() -> Iterator[Check]:
+    """Check for ptrace, which `--guarded` needs."""
+    yield check_ptrace(required=False)

@@ -9,11 +9,10 @@ import dataclasses
 import os
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from functools import partial
-from pathlib import Path
 from typing import IO
 
 from ssi.host.nodes.node import Attachments, VirtualNode, open_wires
-from ssi.host.nodes.specs import Boot, NodeSpec
+from ssi.host.nodes.specs import Boot, BootPlace, NodeSpec
 from ssi.host.probes import find_executable_dir
 from ssi.host.processes import ENVIRONMENT, ProcessGroup
 from ssi.host.uml.activity import read_activity
@@ -68,8 +67,13 @@ class UmlRunner:
             log = stack.enter_context(attachments.driver_log.open("ab"))
             shared = SharedFiles(self._cpus.turns, self._pauses.file)
             files = shared.turns, shared.pauses, attachments.held, *spec.list_descriptors()
-            inherited = [*wires.kernel_ends.list_all(), *(fd for fd in files if fd is not None)]
-            argv = node_argv(spec, wires.kernel_ends, notify.path, shared)
+            ends = wires.kernel_ends
+            inherited = [
+                *ends.console,
+                *ends.list_sockets(),
+                *(fd for fd in files if fd is not None),
+            ]
+            argv = node_argv(spec, ends, notify.path, shared)
             process = await _start(argv, inherited, log)
             theirs.close()  # only the kernel holds its ends from now on
             node = wires.connect(spec.node, process, partial(read_activity, process.group))
@@ -87,6 +91,9 @@ class UmlRunner:
     async def resume(self) -> None:
         """Resume the clock and the kernels."""
         self._pauses.end()
+
+    def end_debugging(self, kernel: int) -> None:
+        """Do nothing: the host continues a process whose tracer has exited."""
 
     def read_clock(self) -> float:
         """Return the monotonic time without the pauses, in seconds."""
@@ -113,15 +120,9 @@ async def _wait_on_one_cpu(process: ProcessGroup) -> None:
             await asyncio.wait([watching])
 
 
-async def run_once(
-    boot: Boot,
-    directory: Path,
-    log: IO[bytes],
-    held: Sequence[int],
-    on_report: Callable[[str], None],
-) -> str:
+async def run_once(boot: Boot, place: BootPlace, on_report: Callable[[str], None]) -> str:
     """Run a kernel until it exits; return the message of its panic, or an empty string."""
-    panics: list[str] = []
+    directory, panics = place.directory, list[str]()
 
     def take(notification: Notification) -> None:
         (panics.append if notification.is_fatal else on_report)(notification.text)
@@ -131,9 +132,9 @@ async def run_once(
     with contextlib.closing(notify), PlainLinks(directory / "file") as links:
         disks = [links.name_disk(disk, str(number)) for number, disk in enumerate(boot.disks)]
         plain = dataclasses.replace(boot, ramdisk=links.name(boot.ramdisk, "ramdisk"), disks=disks)
-        process = await _start(
-            boot_argv(plain, directory, notify.path), [*held, *boot.outputs], log
-        )
+        with place.log.open("wb") as log:
+            argv = boot_argv(plain, directory, notify.path)
+            process = await _start(argv, [*place.held, *boot.outputs], log)
         try:
             await _wait_on_one_cpu(process)
         finally:

@@ -21,9 +21,10 @@ logger = logging.getLogger(__name__)
 
 
 def open_raw(path: str) -> int:
-    """Open the terminal at `path` in raw, non-blocking mode."""
+    """Open the terminal or virtio port at `path` in raw, non-blocking mode."""
     fd = os.open(path, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)
-    tty.setraw(fd, termios.TCSANOW)
+    if os.isatty(fd):
+        tty.setraw(fd, termios.TCSANOW)
     return fd
 
 

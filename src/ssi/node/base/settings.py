@@ -15,6 +15,7 @@ BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 """Identifies this boot of the node."""
 
 MIRROR, SERVED = "mirror", "served"
+UML = "uml"
 ANY_VERSION = "any"
 """With this version a node is always admitted, so that `ssi renew` can reach its disk."""
 CMDLINE = Path("/proc/cmdline")
@@ -43,6 +44,8 @@ class Settings:
     version: str = ""
     """Replaces the version that a physical node's fencing daemon reports."""
     platform: str = "virtual"
+    hypervisor: str = ""
+    """See `name_hypervisor`."""
     swap: str = "/dev/ubdb"
     line: str = "/dev/ttyS0"
     streams: str = "/dev/ttyS2"
@@ -80,6 +83,14 @@ def parse_settings(cmdline: str) -> Settings:
     if not re.fullmatch("[0-9]{1,9}", token_ms):
         raise UsageError(f"kernel command line: ssi.token_ms={token_ms} is not a number")
     return Settings(node=node, token_ms=int(token_ms), **given)
+
+
+def name_hypervisor() -> str:
+    """Return what runs this virtual node, in systemd's words; empty for a physical node."""
+    if "User Mode Linux" in Path("/proc/cpuinfo").read_text():
+        return UML
+    found = re.search(r"\bssi\.hypervisor=(\w+)", CMDLINE.read_text())
+    return found[1] if found else ""
 
 
 def read_settings() -> Settings:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from functools import partial
 
 from ssi.common.hostmessages import PROTOCOL_VERSION, ConsoleSize, Hello, Key
@@ -86,7 +87,7 @@ async def run(  # noqa: PLR0915 - only wiring
     """Run the node of `settings` until it is switched off."""
     host = ControlChannel(await wrap_line(open_raw(settings.line)))
     boot_id = BOOT_ID.read_text().strip()
-    host.send(Hello(settings.node, restarted, boot_id, PROTOCOL_VERSION))
+    host.send(Hello(settings.node, restarted, boot_id, PROTOCOL_VERSION, time.time()))
     rootlog = RootLog(begin=not restarted)
     log.open([HostLog(host), rootlog])
     async with health.logging_end(host), asyncio.TaskGroup() as group:

@@ -116,7 +116,7 @@ async def run(
     _rename()
     host = ControlChannel(await wrap_line(open_raw(settings.line)))
     boot_id = BOOT_ID.read_text().strip()
-    host.send(Hello(settings.node, restarted, boot_id, PROTOCOL_VERSION))
+    host.send(Hello(settings.node, restarted, boot_id, PROTOCOL_VERSION, time.time()))
     log.open([HostLog(host)])
     async with health.logging_end(host), asyncio.TaskGroup() as group:
         members = Members(settings.node, host, corosync_fd)

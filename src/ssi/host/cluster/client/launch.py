@@ -73,7 +73,8 @@ class StartRequest(Value):
 
     def describe_update(self, disk: Path, software: Path) -> Installation:
         """Return the installation that upgrades our own files on `disk`."""
-        return Installation(self.spec.kernel, self.installer or self.spec.ramdisk, disk, software)
+        ramdisk = self.installer or self.spec.ramdisk
+        return Installation(self.spec.kernel, ramdisk, disk, software, accelerator=self.spec.accel)
 
 
 def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0) -> None:
@@ -94,7 +95,14 @@ def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0
 
 def check_images(request: StartRequest) -> None:
     """Raise SsiError unless the kernel, the ramdisk and the root image have the right formats."""
-    find_driver(request.spec.kernel).check_kernel(request.spec.kernel)
+    kernel = request.spec.kernel
+    driver = find_driver(kernel)
+    if driver.name != request.spec.driver:
+        raise SsiError(
+            f"{kernel} is a kernel for the driver {driver.name}, and not for {request.spec.driver}",
+            hint=f"use `--driver {driver.name}`, or leave out --kernel",
+        )
+    driver.check_kernel(kernel)
     _check_file(request.spec.ramdisk, "ramdisk", (b"\x28\xb5\x2f\xfd", b"\x1f\x8b", b"070701"))
     _check_file(request.root, "root image", (GFS2_MAGIC,), at=GFS2_SUPERBLOCK)
 

@@ -15,6 +15,7 @@ from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
 from ssi.common.wire import Value
 from ssi.host.cluster.kinds import STANDALONE_DATA, ClusterKind, choose_kind
 from ssi.host.cluster.spec import FIRST_ID, parse_cluster
+from ssi.host.nodes.choice import NAMES
 from ssi.host.project import NAME
 
 SWAP_MB = 64
@@ -53,6 +54,8 @@ class StartOptions(Value):
     wait: bool = False
     owner: int = 0
     separate: bool | None = None
+    driver: str | None = None
+    accel: str | None = None
 
     @property
     def kind(self) -> ClusterKind:
@@ -92,7 +95,7 @@ def add_start_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "-s", "--swap", metavar="SIZE", help=f"the swap space of each node (default: {SWAP_MB}M)"
     )
-    parser.add_argument("-k", "--kernel", type=Path, help="the UML kernel to boot")
+    parser.add_argument("-k", "--kernel", type=Path, help="the kernel to boot")
     parser.add_argument("-i", "--initrd", type=Path, metavar="RAMDISK", help="the ramdisk to boot")
     parser.add_argument(
         "-m",
@@ -101,6 +104,18 @@ def add_start_options(parser: argparse.ArgumentParser) -> None:
         help=f"the memory of each node, such as 400M or 1G (default: {MEMORY_MB}M)",
     )
     parser.add_argument("--cpus", metavar="N", help="the number of CPUs of each node (default: 1)")
+    parser.add_argument(
+        "--driver",
+        choices=NAMES,
+        help="run the nodes as User-Mode Linux kernels, or in QEMU, which is experimental "
+        "(default: uml)",
+    )
+    parser.add_argument(
+        "--accel",
+        metavar="{auto,kvm,tcg}",
+        help="with --driver qemu: require KVM, or emulate the CPUs with TCG (default: auto, which "
+        "uses KVM if it is available)",
+    )
     parser.add_argument(
         "-c", "--cluster", type=parse_cluster, help=f"the cluster's number (default: {FIRST_ID})"
     )

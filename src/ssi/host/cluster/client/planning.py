@@ -12,12 +12,12 @@ from ssi.common.errors import UsageError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
 from ssi.common.wire import Value
-from ssi.host import drivers
 from ssi.host.build.artifacts import (
     OWN,
     find_artifacts,
     is_current,
     is_imported,
+    needs_own_kernel,
 )
 from ssi.host.build.installer import has_software
 from ssi.host.cluster.client.options import (
@@ -32,7 +32,9 @@ from ssi.host.cluster.client.reporter import Reporter
 from ssi.host.cluster.client.settings import StartSettings
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.config import ROOT_MIB, Config, parse_data, parse_setting
+from ssi.host.drivers import DEFAULT, make_driver
 from ssi.host.net.published import CLUSTER, parse_published, select_published
+from ssi.host.nodes.choice import DriverChoice, parse_choice
 from ssi.host.nodes.driver import Driver
 from ssi.host.paths import IS_PACKAGE
 from ssi.host.remote.placement import parse_hosts, place_nodes
@@ -42,7 +44,9 @@ from ssi.host.volume import Volume, check_volumes, parse_volume
 class StartPlan(Value):
     """The size of a cluster, and the work that precedes its start. Nothing is built yet."""
 
-    driver: Driver
+    choice: DriverChoice
+    kernel: Path | None
+    """The kernel that the user has chosen."""
     nodes: int
     host_names: tuple[str, ...]
     hosts: Mapping[int, str]
@@ -63,6 +67,11 @@ class StartPlan(Value):
     copies_root: bool
     installs: bool
     """Whether apt must install a project's packages in a node first."""
+
+    @property
+    def driver(self) -> Driver:
+        """The driver that runs the nodes."""
+        return make_driver(self.choice)
 
 
 def _choose_memory(options: StartOptions, config: Config, reporter: Reporter) -> int:
@@ -121,7 +130,10 @@ def plan_start(
     options, project = settings.options, settings.project
     for text in options.publish:
         parse_published(text)
-    driver = drivers.DEFAULT
+    choice = parse_choice(options.driver, options.accel)
+    driver = make_driver(choice)
+    # KERNEL in ssiuml.conf names a UML kernel.
+    kernel = options.kernel or (config.kernel if driver is DEFAULT else None)
     disks = options.disks or 1
     nodes = "3" if options.nodes is None else options.nodes
     count = parse_number(nodes, "number of nodes", disks, MAX_NODE)
@@ -135,14 +147,17 @@ def plan_start(
     check_volumes(volumes)
     given, kept = find_given_root(settings, config), find_persistent_root(settings)
     origin, cached = project.root if project else None, find_artifacts().root
-    has_all = given and (options.kernel or config.kernel) and (options.initrd or config.ramdisk)
+    has_all = given and kernel and (options.initrd or config.ramdisk)
     unbuilt: tuple[str, ...] = ()
     if IS_PACKAGE and not has_all:  # in a checkout, the user says when to build
         unbuilt = _list_unbuilt(needs_root=not (given or origin or (kept and not cached)))
+    if not kernel and needs_own_kernel(driver):
+        unbuilt = (*unbuilt, driver.build.name)
     image = kept or given or (None if origin or "root" in unbuilt else cached)
     may_borrow = options.owner and (not kind.shares_root or (is_for_test and disks == 1))
     return StartPlan(
-        driver=driver,
+        choice=choice,
+        kernel=kernel,
         nodes=count,
         host_names=tuple(names),
         hosts=hosts,

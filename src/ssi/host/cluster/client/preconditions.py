@@ -59,7 +59,7 @@ def estimate_start(plan: StartPlan) -> Demand:
     files = SUPERVISOR.open_files + nodes.open_files
     programs_mib = 0 if (cache_dir() / "native").exists() else PROGRAMS_MIB
     return Demand(
-        memory_mib=SUPERVISOR.memory_mib + nodes.memory_mib,
+        memory_mib=SUPERVISOR.memory_mib + nodes.memory_mib + local * plan.driver.features.host_mib,
         processes=SUPERVISOR.processes + nodes.processes + helpers,
         open_files=max(files, VIRTIOFSD.open_files if plan.volumes else 0),
         # A mirror adds its superblock to the root disk.

@@ -57,6 +57,8 @@ def _choose_options(request: StartRequest, volumes: list[str]) -> StartOptions:
         initrd=request.spec.ramdisk,
         memory=str(max(MEMORY_MIB, request.spec.memory_mib)),
         guarded=request.spec.guarded,
+        driver=request.spec.driver,
+        accel=request.spec.accel,
         root=request.root,
         volume=volumes,
         new=True,

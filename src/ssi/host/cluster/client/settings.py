@@ -14,28 +14,32 @@ from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
 from ssi.common.wire import Value
 from ssi.host.cluster.client.options import SWAP_MB, StartOptions
 from ssi.host.cluster.spec import FIRST_ID, NEW, ClusterPlace, ClusterSpec, list_kept, list_running
+from ssi.host.nodes.choice import AUTO, UML
 from ssi.host.paths import cache_dir
 from ssi.host.project import NAME, Project, read_project
 
 
-def choose_token(nodes: int) -> int:
+def choose_token(nodes: int, slowness: int) -> int:
     """Return the default token timeout of a cluster, in milliseconds."""
-    return max(TOKEN_MS, nodes * TOKEN_EACH_MS)
+    return max(TOKEN_MS, nodes * TOKEN_EACH_MS) * slowness
 
 
 def _list_options(spec: ClusterSpec) -> dict[str, Any]:
     """Return the options that give `spec`, by their names in StartOptions."""
     built = cache_dir().resolve()
+    usual_token_ms = choose_token(spec.nodes, spec.choose_driver().features.slowness)
     images = {"kernel": spec.kernel, "initrd": spec.ramdisk}
     return {
         "nodes": str(spec.nodes) if spec.nodes else None,
         "memory": f"{spec.memory_mib}M",
         "swap": f"{spec.swap_mib}M",
         "cpus": str(spec.cpus),
-        "token": None if spec.token_ms == choose_token(spec.nodes) else str(spec.token_ms),
+        "token": None if spec.token_ms == usual_token_ms else str(spec.token_ms),
         "disks": spec.disks,
         "guarded": spec.guarded,
         "separate": spec.separate,
+        "driver": None if spec.driver == UML else spec.driver,
+        "accel": None if spec.accel == AUTO else spec.accel,
         "hosts": ",".join(spec.hosts) or None,
         "data": f"{spec.data_mib}M" if spec.data_mib else None,
         "address": [*spec.addresses],
@@ -114,4 +118,7 @@ def complete(options: StartOptions) -> StartSettings:
     missing = {name: value for name, value in defaults.items() if not getattr(options, name)}
     if options.separate is False:
         missing.pop("separate", None)
+    if options.driver and options.driver != (defaults.get("driver") or UML):
+        for name in "accel", "kernel":  # they belong to the other driver
+            missing.pop(name, None)
     return StartSettings(dataclasses.replace(options, **missing), cluster, project, last)

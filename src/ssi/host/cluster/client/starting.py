@@ -69,10 +69,11 @@ def _prepare_host(plan: StartPlan, reporter: Reporter) -> None:
     """Check the host, and then build the images that an installed package's first start needs."""
     build = describe_pending(plan.unbuilt)
     for check in require(examine_start(plan, build)):
-        reporter.tell(check.found)
+        reporter.tell(f"{check.found}; {check.remedy}")
     if plan.unbuilt:
         time = "about ten minutes" if "kernel" in build.made else "a few minutes"
-        reporter.announce(f"The first start of this version builds the images, which takes {time}.")
+        what = f"its {plan.unbuilt[0]}" if len(plan.unbuilt) == 1 else "the images"
+        reporter.announce(f"The first start of this version builds {what}, which takes {time}.")
         with reporter.building() as report:
             build_named(plan.unbuilt, BuildOptions(), report)
 
@@ -92,9 +93,9 @@ def _request(
     token = parse_setting("TOKEN", options.token, "token timeout") or config.token_ms
     _prepare_host(plan, reporter)
     root = _choose_root(settings, config, reporter)
-    built = find_artifacts()
+    built = find_artifacts(plan.driver)
     ramdisk = _image(options.initrd, config.ramdisk, built.ramdisk, "ramdisk")
-    kernel = _image(options.kernel, config.kernel, built.kernel, "kernel")
+    kernel = _image(plan.kernel, None, built.kernel, "kernel")
     spec = ClusterSpec(
         id=settings.cluster,
         kernel=kernel,
@@ -104,7 +105,10 @@ def _request(
         disks=plan.disks,
         swap_mib=plan.swap_mib,
         cpus=plan.cpus,
-        token_ms=token or choose_token(plan.nodes),
+        token_ms=token or choose_token(plan.nodes, plan.driver.features.slowness),
+        driver=plan.choice.name,
+        accel=plan.choice.accelerator,
+        used_accel=plan.driver.accelerator,
         nodes=plan.nodes,
         hosts=plan.host_names,
         data_mib=plan.data_mib,

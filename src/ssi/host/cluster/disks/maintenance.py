@@ -18,9 +18,13 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.logfile import read_tail
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.build.oneoff import run_kernel
+from ssi.host.checks import Fulfillment
 from ssi.host.cluster.disks.fsck import Finding, judge
 from ssi.host.cluster.disks.persistent import stopped
+from ssi.host.cluster.driver import read_driver
 from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.drivers import DEFAULT
+from ssi.host.nodes.choice import AUTO
 from ssi.host.nodes.specs import Boot, Disk
 
 ROOT, DATA = "${SSI_DISK}a", "${SSI_DISK}c"
@@ -32,7 +36,10 @@ GROWTH_MIB = 256
 
 
 def _find_images(place: ClusterPlace) -> tuple[Path, Path]:
-    built, spec = find_artifacts(), place.read_spec()
+    driver, spec = read_driver(place), place.read_spec()
+    # The cluster's own driver is the one that is known to work on this host, unless that changed.
+    lacks = any(check.state is Fulfillment.MISSING for check in driver.examine_host())
+    built = find_artifacts(DEFAULT if lacks or not find_artifacts(driver).kernel else driver)
     if built.kernel and built.ramdisk:
         return built.kernel, built.ramdisk
     if spec and spec.kernel.exists() and spec.ramdisk.exists():
@@ -72,6 +79,7 @@ def _run_script(
             is_dry=dry,
             # Programs from the root file system may run, so guard the kernel if the cluster does.
             guarded=spec is not None and spec.guarded,
+            accelerator=spec.accel if spec else AUTO,
         )
         run_kernel(boot, log, [lock])
         said.seek(0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Mapping
 
 from ssi.common import hostmessages, wire
@@ -12,6 +13,7 @@ from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.hostmessages import Dying, Fence, FenceRecorded, Heard, Hello, PhaseReached
 from ssi.common.tagged import Dispatcher, M
 from ssi.host.cluster.disks.space import describe_shortage
+from ssi.host.cluster.driver import read_driver
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.cluster.supervisor.background import confined
 from ssi.host.cluster.supervisor.decisions import detection, fencing, life, reports
@@ -40,6 +42,7 @@ class ControlChannels:
         self._apply = apply
         self._nodes = nodes
         self._place = place
+        self._has_exact_date = read_driver(place).features.has_exact_date
         self.watchers: list[Callable[[int, str], None]] = []
         """Each is called with a node and the phase that the node reports."""
         self.on_boot: Callable[[LiveNode], None] = lambda _: None
@@ -109,6 +112,8 @@ class ControlChannels:
             self._apply(life.on_dying, node.member, OTHER_VERSION)
             return
         if not hello.restarted:
+            if hello.date and not self._has_exact_date:
+                node.virtual.line.post(hostmessages.StepDate(time.time() - hello.date))
             self.on_boot(node)
         self._apply(reports.on_hello, node.member, hello)
         if hello.restarted:

@@ -66,6 +66,7 @@ class Hosts:
         self._lock_file = None if spec.kind.has_interconnect else memfd_create("locks")
         """Takes the place of the DLM for the locks on files in volumes."""
         self.read_clock = self._runner.read_clock
+        self.end_debugging = self._runner.end_debugging
         self._volumes = sorted(map(parse_volume, spec.volumes), key=lambda volume: volume.target)
         self._tasks = [
             group.create_task(keep_running("the assignment of nodes to CPUs", self._runner.watch))
@@ -154,12 +155,15 @@ class Hosts:
         self._names |= {node: name for node, name in wanted.items() if node not in self._running}
 
     async def _prepare(self, name: str, count: int, files: Files, notify: Notify) -> None:
+        spec = self._spec
         if name not in self._remote or self._remote[name].loss:
             taken = {host.trunk for host in self._remote.values() if not host.loss}
             trunk = next(number for number in itertools.count(1) if number not in taken)
             self._remote[name] = RemoteHost(name, trunk, self._switch)
-            self._tasks.append(self._group.create_task(self._remote[name].run(self._spec.cpus)))
-        check = CheckHost(count, list(files), self._spec.guarded, self._spec.cpus)
+            self._tasks.append(
+                self._group.create_task(self._remote[name].run(spec.cpus, spec.choice))
+            )
+        check = CheckHost(count, list(files), spec.guarded, spec.cpus, spec.choice)
         try:
             await self._remote[name].prepare(check, files, notify)
         except SsiError as error:

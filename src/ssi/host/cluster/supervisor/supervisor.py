@@ -49,7 +49,8 @@ class Supervisor:
         self.place = ClusterPlace(spec.id)
         self.hosts = hosts
         self.switch = switch
-        self.state = State(spec, choose_rules(spec.kind), key, str(self.place.logs))
+        slowness = spec.choose_driver().features.slowness
+        self.state = State(spec, choose_rules(spec.kind), key, str(self.place.logs), slowness)
         self.changes = Changes()
         self.nodes: dict[int, LiveNode] = {}
         self.lines = ControlChannels(self.state, self.apply, self.nodes, self.place)

@@ -40,6 +40,7 @@ from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.cluster.supervisor.timeline import HostTimeline
 from ssi.host.net.faults import FaultChange, Faults, Heal
 from ssi.host.net.switch import Network
+from ssi.host.remote.placement import MAIN
 
 logger = logging.getLogger(__name__)
 
@@ -298,4 +299,7 @@ class TestBedServer:
                 await line.send(ControlAnswer())
         finally:
             self._steerer = ""
+            debugged = self._supervisor.nodes.get(request.debugged or 0)
+            if debugged and debugged.host == MAIN:
+                self._supervisor.hosts.end_debugging(debugged.virtual.process.group)
             await self._pausing.release(holder)

@@ -27,6 +27,7 @@ from ssi.node.base.capabilities import Capability
 from ssi.node.base.exits import read_zombie
 from ssi.node.base.marks import mark_process, read_inherited
 from ssi.node.base.pids import any_pid, is_in_use, origin_of
+from ssi.node.base.settings import name_hypervisor
 from ssi.node.base.smallfiles import read_record
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.ics.ics import Ics
@@ -37,7 +38,7 @@ from ssi.node.migration.checkpoint.obstacles import is_terminal
 from ssi.node.migration.checkpoint.saved import SavedProcess, Source
 from ssi.node.migration.criu import criu, rewrite, unsaved
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict, make_criu
-from ssi.node.migration.criu.cpu import read_cpu
+from ssi.node.migration.criu.cpu import ARCHITECTURES, name_architecture, read_cpu
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.images import edit
 from ssi.node.migration.criu.rewrite import NAME, REGULAR, SIZE, FileType
@@ -375,7 +376,16 @@ async def check_file(source: Source, caller: Caller, skipped: Collection[str] = 
 
 
 def check_machine(saved: SavedProcess) -> None:
-    """Raise CannotMove if the saved process may use features that this CPU lacks."""
+    """Raise CannotMove if the saved process may use features that this CPU or kernel lacks."""
+    # All virtual nodes were User-Mode Linux before checkpoints recorded the architecture.
+    architecture = saved.architecture or ("um" if name_hypervisor() else name_architecture())
+    if architecture != name_architecture():
+        there = ARCHITECTURES.get(architecture, "another kernel")
+        raise CannotMove(
+            f"the process was saved on {there}, whose address space and vDSO differ from those of "
+            f"{ARCHITECTURES[name_architecture()]}",
+            hint="start the cluster with the driver on which the checkpoint was made",
+        )
     if missing := set(saved.processor) - set(read_cpu()):
         words = " ".join(sorted(missing)[:5])
         raise CannotMove(f"this CPU lacks features that node{saved.node} had: {words}")

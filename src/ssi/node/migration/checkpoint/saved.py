@@ -99,6 +99,8 @@ class SavedProcess(Record):
     """Path and identity of the file of each Unix socket that the processes have bound."""
     capabilities: CapabilitySet = 0
     """The union of the processes' permitted sets."""
+    architecture: str = ""
+    """That of the node's kernel, "um" or "x86". Older checkpoints do not have it."""
 
     @property
     def scope(self) -> Scope:

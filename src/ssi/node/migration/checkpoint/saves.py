@@ -32,7 +32,7 @@ from ssi.node.migration.checkpoint.permissions import check_readable, read_permi
 from ssi.node.migration.checkpoint.saved import SavedDescendant, SavedProcess
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import PluginAnswer, Verdict
-from ssi.node.migration.criu.cpu import read_cpu
+from ssi.node.migration.criu.cpu import name_architecture, read_cpu
 from ssi.node.migration.criu.criu import CannotMove, learn_kernel
 from ssi.node.migration.files import kernelfiles, unlinked
 from ssi.node.migration.files.usedfiles import UsedFiles
@@ -304,6 +304,7 @@ class Saves:
             nameless=deleted,
             sockets=[(one.path, one.identity) for one in objects.bound],
             capabilities=read_permitted(pids),
+            architecture=name_architecture(),
         )
 
 

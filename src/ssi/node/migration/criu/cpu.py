@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Iterable
 
+from ssi.node.base.settings import UML, name_hypervisor
 from ssi.node.base.smallfiles import read_text
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.process.local.remedies import Remedy
@@ -37,6 +38,14 @@ INSTRUCTIONS = (
     "xsave",
 )
 """The prefixes of the flags that matter to programs. The others vary with the host's kernel."""
+
+
+ARCHITECTURES = {"um": "User-Mode Linux", "x86": "an x86 kernel"}
+
+
+def name_architecture() -> str:
+    """Return this kernel's key in ARCHITECTURES."""
+    return "um" if name_hypervisor() == UML else "x86"
 
 
 def read_cpu() -> list[str]:

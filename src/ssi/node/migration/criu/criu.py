@@ -19,6 +19,7 @@ from ssi.common.errors import SsiError
 from ssi.common.tools import BIN, OWN_PATH
 from ssi.node.base.processes import URGENT, start_process
 from ssi.node.base.scripts import read_script
+from ssi.node.base.settings import UML, name_hypervisor
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.ioproxy.program import close_all
 from ssi.node.migration.criu.rewrite import find_port
@@ -157,7 +158,7 @@ async def learn_kernel() -> None:
     if not known:
         lines = output.decode(errors="replace").strip().splitlines() or ["criu check failed"]
         raise CannotMove(f"CRIU does not work on this kernel: {lines[-1]}")
-    if "User Mode Linux" in Path("/proc/cpuinfo").read_text():
+    if name_hypervisor() == UML:
         known = known.replace(struct.pack("<Q", _TOP), struct.pack("<Q", _TOP_OF_UML))
     replace_file(KNOWN, known)
 

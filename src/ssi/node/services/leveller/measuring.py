@@ -11,6 +11,7 @@ from collections.abc import Collection
 
 from ssi.node.base import processes as proc
 from ssi.node.base.pids import RANGE, origin_of
+from ssi.node.base.settings import name_hypervisor
 from ssi.node.base.smallfiles import read_record, read_text
 from ssi.node.services.leveller.choice import YOUNG_S, Job, Load
 
@@ -31,7 +32,6 @@ LEAST = 0.01
 GUESTS = 32
 """A load lists at most this many guests."""
 
-VIRTUAL = "User Mode Linux"
 LOOP = 20000
 TRIES = 20
 REFERENCE_S = 0.0002
@@ -93,7 +93,7 @@ def measure_speed() -> float:
 
     Virtual nodes share the CPUs of one host; they would measure only the host's other work.
     """
-    if VIRTUAL in read_text("/proc/cpuinfo"):
+    if name_hypervisor():
         return 1.0
     best = float("inf")
     for _ in range(TRIES):

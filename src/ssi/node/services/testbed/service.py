@@ -24,6 +24,7 @@ from ssi.common.hostmessages import (
     NodeFaults,
     OrderReply,
     Resumed,
+    StepDate,
 )
 from ssi.node.base.controlchannel import ControlChannel
 from ssi.node.base.smallfiles import replace_file
@@ -67,6 +68,7 @@ class TestBed:
         host.on(CountRequests, lambda order: host.send(OrderReply(order.serial, count_requests())))
         host.on(ListTasks, lambda order: host.send(OrderReply(order.serial, render_stacks())))
         host.on(Resumed, lambda message: step_clock(message.paused_s))
+        host.on(StepDate, lambda message: step_clock(message.by_s))
         cluster.on_change.append(self._on_change)
 
     def _on_inject(self, order: Inject) -> None:

@@ -9,6 +9,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+from ssi.node.base.settings import name_hypervisor
 from ssi.node.services.units.syntax import parse_flag
 from ssi.node.services.units.unit import Unit
 
@@ -18,9 +19,11 @@ def _is_writable(path: str) -> bool:
 
 
 def _is_virtual(kind: str) -> bool:
-    is_uml = Path("/sys/devices/platform/uml-blkdev.0").exists()
+    hypervisor = name_hypervisor()
     flag = parse_flag(kind)
-    return is_uml == flag if flag is not None else is_uml and kind in {"vm", "uml"}
+    if flag is not None:
+        return bool(hypervisor) == flag
+    return bool(hypervisor) and kind in {"vm", hypervisor}
 
 
 TESTS: dict[str, Callable[[str], object]] = {

@@ -60,7 +60,7 @@ def begin(state: State, start: PendingStart, *, beside: int = 0) -> None:
     """Start the nodes that are not up. `beside` counts other nodes that boot at the same time."""
     nodes = sorted(set(start.nodes) - state.members.keys() - _find_claimed(state))
     start.size = len(state.members) + len(nodes)
-    start.timeout_s = BOOT_S + BOOT_EACH_S * (start.size + beside)
+    start.timeout_s = (BOOT_S + BOOT_EACH_S * (start.size + beside)) * state.slowness
     founders = 0 if state.members else len(STORAGE_NODES)
     together = founders if state.rules.has_large_ring(start.size) else len(nodes)
     start.joiners = nodes[together:]
@@ -174,7 +174,7 @@ def _check_mounts(state: State, start: PendingStart) -> None:
     mounting = [one for one in start.awaited if _is_well(one) and one.stage < Stage.HELD]
     if len(mounting) < len(start.awaited):
         # A joiner that is stuck delays the others only for a limited time.
-        start.until_s = state.now_s + BOOT_S
+        start.until_s = state.now_s + BOOT_S * state.slowness
         start.awaited = mounting
     if not mounting or state.is_due(start.until_s):
         _hold(state, start, holds=False)

@@ -114,11 +114,15 @@ class Rules(abc.ABC):
 class State:
     """The state of one cluster. Only `machine.step` and the functions that it calls change it."""
 
-    def __init__(self, spec: ClusterSpec, rules: Rules, key: bytes, logs: str) -> None:
+    def __init__(
+        self, spec: ClusterSpec, rules: Rules, key: bytes, logs: str, slowness: int = 1
+    ) -> None:
         self.spec = spec
         self.rules = rules
         self.key = key
         self.logs = logs
+        self.slowness = slowness
+        """The factor by which the driver lengthens the time that a boot may take."""
         self.token_ms = spec.token_ms
         self.faults = Faults()
         self.pausers: frozenset[str] = frozenset()
