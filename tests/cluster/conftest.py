@@ -18,7 +18,7 @@ from ssi.host.build.options import Report
 from ssi.host.build.plan import ensure
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Images, Ssi, make_home, share_images, started
+from support.clusters import DRIVER, Cluster, Images, Ssi, make_home, share_images, started
 from support.person import Person, normal_user
 from support.pool import Pool, uses_pool
 
@@ -113,8 +113,8 @@ def settled(person: Person) -> Iterator[None]:
 @pytest.fixture(scope="session")
 def images(person: Person) -> Images:
     """The images that `ssi build all` made, where the person can read them."""
-    built = find_artifacts()
-    assert built.kernel, "no kernel: run `ssi build all`"
+    built = find_artifacts(DRIVER)
+    assert built.kernel, f"no kernel: run `ssi build all --driver {DRIVER.name}`"
     assert built.ramdisk, "no ramdisk: run `ssi build all`"
     assert built.root, "no root: run `ssi build all`"
     return share_images(
@@ -134,7 +134,7 @@ def builder(person: Person, request: pytest.FixtureRequest) -> Iterator[Ssi]:
     ensure(VIRTIOFSD, Report())
     home = person.home / request.path.stem.removeprefix("test_")
     make_home(builder := Person(home, person.top, person.uid))
-    files = "kernel/linux", "ramdisk/trixie/ramdisk.zst", "root/trixie/root.img"
+    files = DRIVER.build.file, "ramdisk/trixie/ramdisk.zst", "root/trixie/root.img"
     yield Ssi(builder, Images(*(home / "cache/ssi/images" / file for file in files)))
     builder.settle()
     shutil.rmtree(home)

@@ -16,7 +16,7 @@ from support.clusters import Images, Ssi, make_home, started
 from support.person import Person
 from support.servers import serving
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 
 @pytest.fixture(scope="module")

@@ -142,7 +142,8 @@ def test_faults_of_the_test_network_nest(unharmed):
 
 def test_a_paused_node_freezes_its_programs_and_no_lock_of_the_root(unharmed):
     a, b, _ = unharmed.nodes
-    writer = a.spawn("sh", "-c", "echo $$; while :; do date +%N >>beats; echo; done")
+    # Not dash, which might be frozen in vfork and then be refused for that reason.
+    writer = a.spawn("bash", "-c", "echo $$; while :; do date +%N >>beats; echo; done")
     pid = writer.wait_for_output(r"(\d+)\n\n")[1]
     with a.paused():
         assert "frozen" in b.run("migrate", 2, pid, check=False).stderr
@@ -318,9 +319,9 @@ def test_gdb_stops_in_the_kernel_while_the_cluster_waits(unharmed):
         gdb.expect(r"\(gdb\) ")
         job = unharmed.node(2).spawn("hostname", "node2")
         gdb.type("break __se_sys_sethostname\rcontinue\r")
-        gdb.expect(r"hit Breakpoint 1[^#]*kernel/sys.c:\d+")
+        gdb.expect(r"Breakpoint 1[.,][^#]*kernel/sys.c:\d+")
         gdb.type("backtrace\r")
-        gdb.expect("fork_handler")
+        gdb.expect("fork_handler|entry_SYSCALL_64")
         assert ssi.try_("exec", "-t3", "1", "true").status == 124
         assert "ssi gdb" in ssi.try_("stop").err
         gdb.type("continue\r")

@@ -19,6 +19,8 @@ from ssi.host.build.artifacts import plan_userland
 from ssi.host.build.options import BuildOptions
 from ssi.host.cluster.kinds import choose_kind
 from ssi.host.disk import copy_disk
+from ssi.host.drivers import DEFAULT, find_driver, make_driver
+from ssi.host.nodes.choice import parse_choice
 from ssi.host.paths import cache_dir, using_directories
 from ssi.testing import Job, NodeLost, wait_until
 from support.person import Person
@@ -27,6 +29,8 @@ from support.tracebacks import Tracebacks
 COMMAND_S = 240
 CPUS = os.environ.get("TEST_CPUS", "1")
 """The CPUs of each node, unless a test asks for another number."""
+DRIVER = make_driver(parse_choice(os.environ.get("TEST_DRIVER"), None))
+"""The driver of the clusters that start with the fixtures' images."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -40,7 +44,9 @@ class Images:
     @property
     def options(self) -> list[str]:
         """The images as options of `ssi start`."""
-        return ["-k", str(self.kernel), "-i", str(self.ramdisk), "-r", str(self.root)]
+        words = ["-k", str(self.kernel), "-i", str(self.ramdisk), "-r", str(self.root)]
+        driver = find_driver(self.kernel)
+        return words if driver is DEFAULT else [*words, "--driver", driver.name]
 
 
 def share_image(source: Path, target: Path) -> None:

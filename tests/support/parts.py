@@ -26,6 +26,18 @@ class Part:
     alone: bool = False
     root: bool = False
     machines: bool = False
+    driver: str = ""
+    again: list[str] = dataclasses.field(default_factory=list)
+    """The files of other parts that this part runs with its driver."""
+
+    @property
+    def record(self):
+        """The file with the part's results. The same test has a result for each driver."""
+        return RESULTS.with_name(f"{RESULTS.name}-{self.driver}") if self.driver else RESULTS
+
+    @property
+    def all_files(self):
+        return [*self.files, *self.again]
 
 
 def read_parts():
@@ -37,7 +49,8 @@ def read_parts():
         matched = {path for one in patterns for path in TOP.glob(f"tests/{one}.py")}
         files = [str(path.relative_to(TOP)) for path in left if path in matched]
         left = [path for path in left if path not in matched]
-        parts.append(Part(name, files, **table))
+        again = [f"tests/{one}.py" for one in table.pop("again", "").split()]
+        parts.append(Part(name, files, again=again, **table))
     return parts
 
 
@@ -56,18 +69,18 @@ def list_open(part, results, commits):
     passed = {
         file for file, one in results.items() if not one["failed"] and one["commit"] in commits
     }
-    return [file for file in part.files if file not in passed]
+    return [file for file in part.all_files if file not in passed]
 
 
 def describe(part, results):
-    known = [results[file] for file in part.files if file in results]
+    known = [results[file] for file in part.all_files if file in results]
     if not known:
         return "not run"
     if failed := [one for one in known if one["failed"]]:
         return "FAILED: " + ", ".join(f"{one['file']} on {one['commit']}" for one in failed)
     commits = ", ".join(sorted({one["commit"] for one in known}))
-    if len(known) < len(part.files):
-        return f"unfinished: {len(known)} of {len(part.files)} files have passed on {commits}"
+    if len(known) < len(part.all_files):
+        return f"unfinished: {len(known)} of {len(part.all_files)} files have passed on {commits}"
     skipped = sum(len(one["skipped"]) for one in known)
     passed = sum(len(one["seconds"]) for one in known) - skipped
     return f"passed on {commits}: {passed} tests" + (f", and {skipped} skipped" if skipped else "")
@@ -75,17 +88,21 @@ def describe(part, results):
 
 def run_part(part, files, workers):
     """Run these files of the part; return whether all have passed."""
-    print(f"\nPart {part.name}: {len(files)} of {len(part.files)} files", flush=True)
+    print(f"\nPart {part.name}: {len(files)} of {len(part.all_files)} files", flush=True)
     if part.root and os.getuid() != 0:
         print(f"The part needs root: sudo make test-all PART={part.name}")
         return False
-    options = [f"--results={RESULTS}"]
+    options = [f"--results={part.record}"]
     if part.machines:
         subprocess.run([TOP / "tools/install-packages", LIST, "machines"], check=True)
         options.append("--exitfirst")  # each test needs the machines as the test before left them
     elif not part.alone:
         options += [f"-n{min(workers, len(files))}", "--dist=loadfile", "--no-loadscope-reorder"]
     environment = {name: value for name, value in os.environ.items() if name not in OF_MAKE}
+    if part.driver:
+        subprocess.run([TOP / "tools/install-packages", LIST, part.driver], check=True)
+        subprocess.run([TOP / "bin/ssi", "build", "kernel", "--driver", part.driver], check=True)
+        environment["TEST_DRIVER"] = part.driver
     argv = [sys.executable, "-P", "-m", "pytest", *options, *files]
     pytest = subprocess.Popen(argv, cwd=TOP, env=environment)
     try:
@@ -96,7 +113,7 @@ def run_part(part, files, workers):
 
 def join_parts(parts):
     """Join the parts that can share workers, so that no CPU waits for a part's longest file."""
-    apart = [part for part in parts if part.alone or part.root]
+    apart = [part for part in parts if part.alone or part.root or part.driver]
     sharing = [part for part in parts if part not in apart]
     files = [file for part in sharing for file in part.files]
     return [Part(", ".join(part.name for part in sharing), files), *apart]
@@ -105,7 +122,7 @@ def join_parts(parts):
 def run_parts(parts, commits, workers):
     has_passed = True
     for part in join_parts(parts):
-        if files := list_open(part, read_results(RESULTS), commits):
+        if files := list_open(part, read_results(part.record), commits):
             has_passed &= run_part(part, files, workers)
     return has_passed
 
@@ -131,7 +148,7 @@ def main():
             status = 130
     print(f"\nThis is {name_commit()}.")
     for part in parts.values():
-        print(f"{part.name:16} {describe(part, read_results(RESULTS))}")
+        print(f"{part.name:16} {describe(part, read_results(part.record))}")
     return status
 
 
