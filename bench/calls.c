@@ -3,6 +3,7 @@
 #include <err.h>
 #include <netinet/in.h>
 #include <fcntl.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -75,16 +76,36 @@ static double time_call(void (*call)(void))
 	}
 }
 
+static void call_getppid(void)
+{
+	getppid();
+}
+
+static void *compute(void *unused)
+{
+	for (volatile long left = 20000000; left; left--)
+		;
+	return unused;
+}
+
+static void call_threads(void)
+{
+	pthread_t other;
+
+	if (pthread_create(&other, NULL, compute, NULL))
+		errx(1, "cannot start a thread");
+	compute(NULL);
+	pthread_join(other, NULL);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct {
 		const char *name;
 		void (*call)(void);
 	} calls[] = {
-		{"clock", call_clock},
-		{"lock", call_lock},
-		{"bind", call_bind},
-		{"listen", call_listen},
+		{ "clock", call_clock },   { "lock", call_lock },	{ "bind", call_bind },
+		{ "listen", call_listen }, { "getppid", call_getppid }, { "threads", call_threads },
 	};
 
 	for (size_t i = 0; argc == 2 && i < sizeof(calls) / sizeof(*calls); i++) {
@@ -93,5 +114,5 @@ int main(int argc, char **argv)
 			return 0;
 		}
 	}
-	errx(2, "usage: calls clock|lock|bind|listen");
+	errx(2, "usage: calls clock|lock|bind|listen|getppid|threads");
 }

@@ -55,12 +55,12 @@ def time_node(cluster: Cluster, command: Sequence[str], directory: str = "/var/t
     return float(cluster.run(1, "env", "-C", directory, *AS_NOBODY, *command))
 
 
-def time_host(copy: Path, command: Sequence[str]) -> float:
-    """Return the seconds that `command` prints on one CPU of the host."""
-    one_cpu = "taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))
+def time_host(copy: Path, command: Sequence[str], cpus: int = 1) -> float:
+    """Return the seconds that `command` prints on so many CPUs of the host."""
+    bound = "taskset", "--cpu-list", ",".join(map(str, sorted(os.sched_getaffinity(0))[:cpus]))
     apart = "unshare", "--map-root-user", "--mount", "--ipc", "--net"
     enter = TOP / "bench/enter-copy", copy
-    return float(subprocess.check_output([*one_cpu, *apart, *enter, *command]))
+    return float(subprocess.check_output([*bound, *apart, *enter, *command]))
 
 
 def compare_with_host(cluster: Cluster, rounds: int) -> None:

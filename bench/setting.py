@@ -16,6 +16,8 @@ from pathlib import Path
 from ssi.host.build import native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.drivers import DEFAULT
+from ssi.host.nodes.driver import Driver
 from ssi.host.paths import TOP
 from support.clusters import Cluster, Images, Ssi, started
 from support.person import Person
@@ -36,16 +38,16 @@ class Ourselves(Person):
         return {"SSI_FLUSH": "1", **os.environ, "PATH": f"{TOP}/bin:{os.environ['PATH']}"}
 
 
-def find_images() -> Images:
+def find_images(driver: Driver = DEFAULT) -> Images:
     """Return the images of `ssi build all`; end the bench if they are missing."""
-    built = find_artifacts()
+    built = find_artifacts(driver)
     if not (built.kernel and built.ramdisk and built.root):
         raise SystemExit("the kernel, ramdisk or root image is missing: run `ssi build all` first")
     return Images(built.kernel, built.ramdisk, built.root)
 
 
 @contextlib.contextmanager
-def running(count: int, *words: str) -> Iterator[Cluster]:
+def running(count: int, *words: str, driver: Driver = DEFAULT) -> Iterator[Cluster]:
     """Run a private cluster of `count` nodes, and remove it completely afterwards.
 
     `words` are further arguments for `ssi start`.
@@ -54,7 +56,7 @@ def running(count: int, *words: str) -> Iterator[Cluster]:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     person = Ourselves()
     try:
-        with started(Ssi(person, find_images()), count, *NO_WINDOWS, *words) as cluster:
+        with started(Ssi(person, find_images(driver)), count, *NO_WINDOWS, *words) as cluster:
             yield cluster
     finally:
         person.settle()
