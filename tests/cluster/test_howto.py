@@ -33,6 +33,7 @@ ELSEWHERE = {
     "ssi build kernel --source ~/linux-7.3.8.tar.xz": "compiles another kernel for minutes",
     "ssi build root --include vim,strace": "makes another root for minutes",
     "ssi build root --suite forky": "so does this",
+    "ssi build all --force": "builds all images again for minutes",
     "apt-get install cron nginx postgresql": "test_services.py and examples/database.py do that",
 }
 """Commands that are not typed here, and why."""
