@@ -13,6 +13,7 @@ MONITOR_PERCENT = 2.0
 SWITCH_RATIO = 0.8
 PAUSE_RATIO = 1.3
 LOCALHOST_RATIO = 1.5
+KVM_RATIO = 1.2
 
 
 class Goal(NamedTuple):
@@ -81,6 +82,20 @@ OPERATIONS = [
 ]
 _MAKE = "Lua on two nodes, `make -j2` under `bash-ll`"
 _WATCHED = "CPU use of 3 idle nodes with `{}`"
+
+
+def _list_drivers() -> Iterator[Goal]:
+    """Leave out QEMU without KVM, whose rows measure only the emulator."""
+    for what in (
+        "a system call",
+        "`redis-benchmark`, a GET",
+        "`pgbench -S`, a transaction",
+        "two threads that compute",
+    ):
+        yield Goal(f"UML: {what}")
+        yield Goal(f"QEMU with KVM: {what}", most=KVM_RATIO)
+    yield Goal("QEMU with KVM: `ssi start 3`")
+
 
 _BENCHES = [
     Bench("start", [Goal("`ssi start 3`, until the login prompts", most=2.5)], "--nodes 3"),
@@ -201,6 +216,7 @@ _BENCHES = [
         ],
         timeout_s=1200,
     ),
+    Bench("drivers", [*_list_drivers()], timeout_s=3600),
     Bench(
         "calls",
         [

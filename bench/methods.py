@@ -129,6 +129,13 @@ Debian's SQLite, Redis and PostgreSQL run with their clients on the first of two
 row gives another size. The host runs the same programs on one CPU. `redis-benchmark` uses 50
 clients, and `pgbench` two. Each value is the total time divided by the number of requests.""",
     ),
+    "drivers": Method(
+        "Drivers",
+        """
+One node of each driver runs the same programs as the host. The node and the host use two CPUs for
+the threads, and one for the other rows. QEMU's start is compared with that of UML. On a host
+without KVM the rows of [QEMU](../docs/guide/qemu.md) stay empty.""",
+    ),
     "calls": Method(
         "Local calls in a large cluster",
         """
