@@ -18,7 +18,17 @@ from ssi.host.build.options import Report
 from ssi.host.build.plan import ensure
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.paths import TOP
-from support.clusters import DRIVER, Cluster, Images, Ssi, make_home, share_images, started
+from support.clusters import (
+    DRIVER,
+    IS_DEBUG_KERNEL,
+    Cluster,
+    Images,
+    Ssi,
+    make_home,
+    share_images,
+    started,
+)
+from support.debugkernel import make_debug_kernel
 from support.person import Person, normal_user
 from support.pool import Pool, uses_pool
 
@@ -114,12 +124,11 @@ def settled(person: Person) -> Iterator[None]:
 def images(person: Person) -> Images:
     """The images that `ssi build all` made, where the person can read them."""
     built = find_artifacts(DRIVER)
-    assert built.kernel, f"no kernel: run `ssi build all --driver {DRIVER.name}`"
+    kernel = make_debug_kernel(Report()) if IS_DEBUG_KERNEL else built.kernel
+    assert kernel, f"no kernel: run `ssi build all --driver {DRIVER.name}`"
     assert built.ramdisk, "no ramdisk: run `ssi build all`"
     assert built.root, "no root: run `ssi build all`"
-    return share_images(
-        Images(built.kernel, built.ramdisk, built.root), person.home.parent / "images"
-    )
+    return share_images(Images(kernel, built.ramdisk, built.root), person.home.parent / "images")
 
 
 @pytest.fixture(scope="session")

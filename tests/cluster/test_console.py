@@ -10,14 +10,14 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, started
+from support.clusters import CONSOLE, Cluster, Ssi, started
 from support.terminal import FIRST_PASSWORD, PASSWORD, Terminal, attached
 
 LOST = 69
 
-BEGIN_AGAIN = """
+BEGIN_AGAIN = f"""
 until pgrep -x 'agetty|login'; do sleep 0.1; done
-pkill -STOP -x agetty; echo $0 >/dev/tty0; pkill -KILL -x 'agetty|login|bash'
+pkill -STOP -x agetty; echo $0 >/dev/{CONSOLE}; pkill -KILL -x 'agetty|login|bash'
 """
 
 

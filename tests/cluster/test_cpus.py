@@ -8,7 +8,8 @@ import os
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import started
+from support.clusters import DISK, started
+from support.marks import only_with
 
 # Two processes add to their own words of one page of the root, one on each node. The kernel takes
 # the page away on one CPU while the process writes on the other.
@@ -62,6 +63,10 @@ def test_each_node_has_its_cpus_and_the_cluster_has_all(pair):
     assert pair.run(1, "nproc") == "4\n"
     wait_until(lambda: len(json.loads(pair.run(1, "loads", "--json"))) == 2, "both have told")
     assert [one["processors"] for one in json.loads(pair.run(1, "loads", "--json"))] == [2, 2]
+
+
+@only_with("uml")
+def test_a_node_is_bound_to_as_many_cpus_of_the_host(pair):
     there = len(os.sched_getaffinity(0))
     assert len(os.sched_getaffinity(pair.status()[1]["pid"])) == min(2, there)
 
@@ -77,7 +82,7 @@ def test_no_write_to_a_mapped_file_is_lost_when_another_node_takes_the_page(pair
 
 
 def test_no_write_is_lost_when_another_cpu_swaps_the_page_out(pair):
-    wait_until(lambda: "ubdb" in pair.run(1, "cat", "/proc/swaps"), "there is swap")
+    wait_until(lambda: f"{DISK}b" in pair.run(1, "cat", "/proc/swaps"), "there is swap")
     count, word = pair.python(1, SWAPPED).split()
     assert word == count
     assert "pswpout 0\n" not in pair.run(1, "cat", "/run/ssi/proc/vmstat")

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, kill_daemon
+from support.clusters import DISK, Cluster, kill_daemon
 from support.fifos import Actor, Doing, Refused, acting
 from support.terminal import PASSWORD, attached
 
@@ -209,9 +209,9 @@ def test_a_block_device(trio: Cluster, loop: str) -> None:
 
 def test_nothing_takes_it_for_a_device_of_this_node(trio: Cluster, loop: str) -> None:
     """The foreign device's numbers are those of this node's own disk and swap space."""
-    assert trio.try_run(1, "mount", "-t", "gfs2", "/dev/ubda", "/mnt").status == 0
+    assert trio.try_run(1, "mount", "-t", "gfs2", f"/dev/{DISK}a", "/mnt").status == 0
     trio.run(1, "umount", "/mnt")
-    assert trio.try_run(1, "mount", "-t", "gfs2", "/devfs/node2/ubda", "/mnt").status != 0
+    assert trio.try_run(1, "mount", "-t", "gfs2", f"/devfs/node2/{DISK}a", "/mnt").status != 0
     trio.run(2, "mkswap", f"/dev/{loop}")
     assert trio.run(1, "blkid", "-p", "-s", "TYPE", "-o", "value", f"/devfs/node2/{loop}") == (
         "swap\n"
@@ -438,5 +438,5 @@ def test_a_node_whose_devices_are_used_leaves(trio: Cluster) -> None:
 
 
 def test_a_large_read_of_a_foreign_disk_returns(trio: Cluster) -> None:
-    script = "timeout -s9 20 dd if=/devfs/node2/ubdb bs=1M count=2 iflag=fullblock | wc -c"
+    script = f"timeout -s9 20 dd if=/devfs/node2/{DISK}b bs=1M count=2 iflag=fullblock | wc -c"
     assert int(trio.run(1, "sh", "-c", script)) == 2 << 20

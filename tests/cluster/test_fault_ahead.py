@@ -1,6 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A page fault at the end of a run of written pages maps further pages (uml-fault-ahead.patch)."""
 
+from support.marks import only_with
+
+pytestmark = only_with("uml")
+
 # Writes the first 40 pages of a mapping, and prints how many pages are resident.
 WRITES = """
 import ctypes, mmap, sys

@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from support.clusters import COMMAND_S, Ssi
+from support.marks import only_with
 
 ODD_HOME = """\
 set -e
@@ -22,6 +23,7 @@ ssi exec 1 -- blockdev --getsize64 /dev/ubdb
 """
 
 
+@only_with("uml")  # ssiuml.conf names the kernel
 def test_a_home_with_a_space_a_comma_and_a_colon_and_the_least_memory(ssi: Ssi) -> None:
     person, images = ssi.person, ssi.images
     home = person.home / "Ann, B: C"

@@ -16,6 +16,7 @@ import pytest
 from ssi.host.build import cpio, native
 from ssi.host.build.patches import PATCHES
 from support.clusters import Cluster, Images, Ssi, started
+from support.marks import only_with
 from support.power import crash_after
 
 CASES = PATCHES / "upstream"
@@ -90,6 +91,7 @@ def duo(ssi: Ssi) -> Iterator[Cluster]:
         yield cluster
 
 
+@only_with("uml")
 @pytest.mark.parametrize("name", ALONE)
 def test_case_of_one_kernel(images: Images, name: str, tmp_path: Path) -> None:
     said = []

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, started
+from support.clusters import CONSOLE, DISK, Cluster, Ssi, started
 
 OWN_CLUSTER = ()
 
@@ -122,7 +122,7 @@ def list_devices(cluster: Cluster, node: int, directory: str) -> list[str]:
     that did not make the file.
     """
     lines = cluster.python(node, LIST, directory).splitlines()
-    return sorted(line for line in lines if not line.startswith("tty0 "))
+    return sorted(line for line in lines if not line.startswith(f"{CONSOLE} "))
 
 
 def test_devices_are_listed_and_not_opened(trio: Cluster) -> None:
@@ -134,7 +134,7 @@ def test_devices_are_listed_and_not_opened(trio: Cluster) -> None:
     listed = list_devices(trio, 1, "/cluster/node2/dev")
     assert listed == list_devices(trio, 2, "/dev")
     assert len(listed) > 50
-    for name in ("null", "ubda", "tty0"):
+    for name in ("null", f"{DISK}a", CONSOLE):
         tried = trio.try_run(1, "dd", f"if=/cluster/node2/dev/{name}", "count=1")
         assert tried.status == 1
         assert "Permission denied" in tried.err

@@ -16,7 +16,7 @@ import pytest
 
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import Ssi, answers, kill_daemon, run_in_ramdisk, started
+from support.clusters import DISK, Ssi, answers, kill_daemon, run_in_ramdisk, started
 from support.hosts import remote_hosts
 from support.person import Person
 
@@ -145,7 +145,7 @@ class TestFiveNodesOnThreeHosts:
         assert sums == f"node1-5:\n{hashlib.sha256(data).hexdigest()}  /root/data\n"
         script = f"{SLEEPER}; migrate 5 $! && where_pid $!; kill $!"
         assert cluster.run(3, "sh", "-c", script) == "5\n"
-        assert "/dev/ubdb" in cluster.run(5, "cat", "/proc/swaps")
+        assert f"/dev/{DISK}" in cluster.run(5, "cat", "/proc/swaps")
 
     def test_sqlite_keeps_the_rows_of_three_hosts(self, cluster):
         writers = [cluster.start_python(node, INSERT) for node in (1, 3, 5)]

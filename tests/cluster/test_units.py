@@ -358,7 +358,7 @@ def tries(work):
     return "done"
 json.dump({
     "etc": tries(lambda: open("/etc/boxed", "w")), "home": tries(lambda: os.listdir("/home")),
-    "tmp": os.listdir("/tmp"), "disk": os.path.exists("/dev/ubda"),
+    "tmp": os.listdir("/tmp"), "disk": os.path.exists("/dev/ubda") or os.path.exists("/dev/vda"),
     "inet6": tries(lambda: socket.socket(socket.AF_INET6)),
     "low port": tries(lambda: socket.socket().bind(("127.0.0.1", 81))),
     "code": tries(lambda: mmap.mmap(-1, 4096, prot=7)), "sync": tries(lambda: os.fsync(0)),

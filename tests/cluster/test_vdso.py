@@ -13,9 +13,12 @@ import pytest
 from ssi.testing import wait_until
 from support.clocks import BY_CALLS, SOURCES, predict_readings
 from support.clusters import Cluster, Ssi, is_root, started
+from support.marks import only_with
 from support.person import Person
 from support.programs import install
 from support.worker import Worker, working
+
+pytestmark = only_with("uml")
 
 OWN_CLUSTER = ("--cpus", "2")
 CURRENT = str(SOURCES / "current_clocksource")

@@ -23,6 +23,7 @@ from ssi.host.drivers import DEFAULT, find_driver, make_driver
 from ssi.host.nodes.choice import parse_choice
 from ssi.host.paths import cache_dir, using_directories
 from ssi.testing import Job, NodeLost, wait_until
+from support import debugkernel
 from support.person import Person
 from support.tracebacks import Tracebacks
 
@@ -31,6 +32,9 @@ CPUS = os.environ.get("TEST_CPUS", "1")
 """The CPUs of each node, unless a test asks for another number."""
 DRIVER = make_driver(parse_choice(os.environ.get("TEST_DRIVER"), None))
 """The driver of the clusters that start with the fixtures' images."""
+DISK, CONSOLE = {"uml": ("ubd", "tty0"), "qemu": ("vd", "ttyS0")}[DRIVER.name]
+"""The names in a node's /dev: of a disk without its letter, and of the console."""
+IS_DEBUG_KERNEL = os.environ.get("TEST_KERNEL") == "debug"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -269,7 +273,10 @@ class Cluster(testing.Cluster):
 @contextlib.contextmanager
 def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
     """Run a cluster of its own; afterwards nothing of it is left."""
-    with Cluster(ssi, 0, count, ["--cpus", CPUS, *ssi.images.options, *words]) as cluster:
+    options = ["--cpus", CPUS, *ssi.images.options, *words]
+    if IS_DEBUG_KERNEL:
+        options += debugkernel.OPTIONS
+    with Cluster(ssi, 0, count, options) as cluster:
         # The errors of its daemons: a test that provokes some reads them.
         with contextlib.closing(Tracebacks(cluster.logs)) as cluster.tracebacks:
             yield cluster

@@ -6,6 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ssi.host.paths import TOP
+from support.clusters import DRIVER
 
 SOAK_S = 3600
 
@@ -18,6 +19,11 @@ def slowly(*values: object) -> list[object]:
 def in_soak(*values: object) -> object:
     """Return the parameters of a long repetition, which only `make soak` runs."""
     return pytest.param(*values, marks=[pytest.mark.soak, pytest.mark.timeout(SOAK_S)])
+
+
+def only_with(driver: str) -> pytest.MarkDecorator:
+    """Return a mark that skips a test of one driver's details if the tests use another driver."""
+    return pytest.mark.skipif(DRIVER.name != driver, reason=f"needs TEST_DRIVER={driver}")
 
 
 def is_short(item):

@@ -9,7 +9,7 @@ from ssi.common.logfile import Tail
 from ssi.common.logline import parse_line
 
 BEGINS = "Traceback (most recent call last):"
-KERNEL_BUG = "BUG: "
+KERNEL_BUG = "BUG: ", "WARNING: "
 """A kernel goes on after some of these reports, and may hang much later."""
 MOST = 60
 """Lines of one that are shown."""
@@ -31,7 +31,8 @@ class Tracebacks:
             new = self._tails[path].read_lines()
             lines = [line for text in new if (line := parse_line(text))]
             for index, line in enumerate(lines):
-                if line.text.endswith(BEGINS) or line.text.startswith(KERNEL_BUG):
+                is_kernel_bug = line.source == "kernel" and line.text.startswith(KERNEL_BUG)
+                if line.text.endswith(BEGINS) or is_kernel_bug:
                     # The line before says what the daemon was doing.
                     part = lines[max(0, index - 1) : index + MOST]
                     found.append("\n".join(f"{path.name}: {one.text}" for one in part))
