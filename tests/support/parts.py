@@ -29,27 +29,34 @@ class Part:
     driver: str = ""
     again: list[str] = dataclasses.field(default_factory=list)
     """The files of other parts that this part runs with its driver."""
+    short: bool = False
+    variables: dict[str, str] = dataclasses.field(default_factory=dict)
 
     @property
     def record(self):
-        """The file with the part's results. The same test has a result for each driver."""
-        return RESULTS.with_name(f"{RESULTS.name}-{self.driver}") if self.driver else RESULTS
+        """The file with the part's results. A test that runs again has a result of its own."""
+        return RESULTS.with_name(f"{RESULTS.name}-{self.name}") if self.driver else RESULTS
 
     @property
     def all_files(self):
         return [*self.files, *self.again]
 
 
+def find_files(patterns, *, short=False):
+    """Return the files that match; with `short`, only those that have a test of `make test`."""
+    paths = {path for one in patterns.split() for path in TOP.glob(f"tests/{one}.py")}
+    tests = (path for path in sorted(paths) if path.name.startswith("test_"))
+    chosen = (path for path in tests if not short or "mark.short" in path.read_text())
+    return [str(path.relative_to(TOP)) for path in chosen]
+
+
 def read_parts():
     """Return the parts. A file belongs to the first part that has a pattern for it."""
-    left = sorted(TOP.glob("tests/**/test_*.py"))
-    parts = []
+    taken, parts = set(), []
     for name, table in tomllib.loads((TOP / "tests/parts.toml").read_text()).items():
-        patterns = table.pop("files").split()
-        matched = {path for one in patterns for path in TOP.glob(f"tests/{one}.py")}
-        files = [str(path.relative_to(TOP)) for path in left if path in matched]
-        left = [path for path in left if path not in matched]
-        again = [f"tests/{one}.py" for one in table.pop("again", "").split()]
+        files = [file for file in find_files(table.pop("files", "")) if file not in taken]
+        taken.update(files)
+        again = find_files(table.pop("again", ""), short=table.get("short", False))
         parts.append(Part(name, files, again=again, **table))
     return parts
 
@@ -92,17 +99,20 @@ def run_part(part, files, workers):
     if part.root and os.getuid() != 0:
         print(f"The part needs root: sudo make test-all PART={part.name}")
         return False
-    options = [f"--results={part.record}"]
+    options = [f"--results={part.record}", *(["--short"] if part.short else [])]
+    environment = {name: value for name, value in os.environ.items() if name not in OF_MAKE}
+    if part.driver:
+        subprocess.run([TOP / "tools/install-packages", LIST, part.driver], check=True)
+        subprocess.run([TOP / "bin/ssi", "build", "kernel", "--driver", part.driver], check=True)
+        if part.variables.get("TEST_KERNEL") == "debug":
+            subprocess.run([sys.executable, "-P", "-m", "support.debugkernel"], check=True)
+        environment |= {"TEST_DRIVER": part.driver, **part.variables}
+        workers = max(1, workers // 2)  # emulated nodes compute more than they wait
     if part.machines:
         subprocess.run([TOP / "tools/install-packages", LIST, "machines"], check=True)
         options.append("--exitfirst")  # each test needs the machines as the test before left them
     elif not part.alone:
         options += [f"-n{min(workers, len(files))}", "--dist=loadfile", "--no-loadscope-reorder"]
-    environment = {name: value for name, value in os.environ.items() if name not in OF_MAKE}
-    if part.driver:
-        subprocess.run([TOP / "tools/install-packages", LIST, part.driver], check=True)
-        subprocess.run([TOP / "bin/ssi", "build", "kernel", "--driver", part.driver], check=True)
-        environment["TEST_DRIVER"] = part.driver
     argv = [sys.executable, "-P", "-m", "pytest", *options, *files]
     pytest = subprocess.Popen(argv, cwd=TOP, env=environment)
     try:

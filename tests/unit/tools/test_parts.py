@@ -25,7 +25,7 @@ def test_each_file_is_in_one_part():
     parts = read_parts()
     files = sorted(TOP / file for part in parts for file in part.files)
     assert files == sorted(TOP.glob("tests/**/test_*.py"))
-    assert all(part.files for part in parts)
+    assert all(part.all_files for part in parts)
 
 
 @pytest.mark.parametrize("workers", ["-n0", "-n1"])
