@@ -22,7 +22,8 @@ from ssi.host.qemu.cmdline import PROGRAM
 
 MODULES = "virtio_pci", "9pnet_virtio", "9p", "virtio_blk", "crc32c_generic", "ext4", "kvm_amd"
 CPU = "Nehalem,vendor=AuthenticAMD,+svm,+npt"
-"""A CPU without XSAVE: with it, the signal handlers of a nested guest fail in QEMU 7.2."""
+"""A CPU without XSAVE. With it, QEMU 7.2 breaks sigreturn in a nested guest that does not use
+protection keys. Debian's own kernel fails in the same way with `nopku`."""
 INIT = """\
 #!/busybox sh
 for module in /modules/*; do /busybox insmod $module; done
