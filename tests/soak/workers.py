@@ -18,7 +18,7 @@ from soak.journal import Journal
 from soak.node import network
 from soak.node.places import LOG, PORT, RUNTIMES, SHARED, STOP, STOPPED, USER
 from soak.node.worker import Worker
-from support.clusters import Cluster
+from support.clusters import SLOWNESS, Cluster
 from support.runtimes import install_runtime
 
 INSTALL = f"""\
@@ -66,7 +66,7 @@ class NodeWorkers:
             node,
             (
                 f"mkdir -m 777 {LOG.parent}; cd {SHARED}; setpriv --reuid {USER} --regid {USER} "
-                f"--clear-groups env SOAK_NODES={len(NODES)} "
+                f"--clear-groups env SOAK_NODES={len(NODES)} SOAK_SLOWNESS={SLOWNESS} "
                 f"python3 -m soak.node.main {node} {name} {seed}"
             ),
         ).strip()
@@ -142,7 +142,7 @@ def host_client(journal: Journal, port: int, seed: int) -> Iterator[None]:
     worker, ended = Worker("published", "host", 0, seed, journal.add), threading.Event()
 
     def work() -> None:
-        while not ended.wait(1):
+        while not ended.wait(SLOWNESS):
             worker.perform(lambda worker: network.use_published_port(worker, port))
 
     thread = threading.Thread(target=work, daemon=True)

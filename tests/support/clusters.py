@@ -35,6 +35,8 @@ DRIVER = make_driver(parse_choice(os.environ.get("TEST_DRIVER"), None))
 DISK, CONSOLE = {"uml": ("ubd", "tty0"), "qemu": ("vd", "ttyS0")}[DRIVER.name]
 """The names in a node's /dev: of a disk without its letter, and of the console."""
 IS_DEBUG_KERNEL = os.environ.get("TEST_KERNEL") == "debug"
+SLOWNESS = DRIVER.features.slowness * (debugkernel.SLOWNESS if IS_DEBUG_KERNEL else 1)
+"""About how many times slower the nodes are than those of UML."""
 
 
 @dataclasses.dataclass(frozen=True)

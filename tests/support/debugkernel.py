@@ -19,6 +19,7 @@ from ssi.host.qemu.driver import QemuDriver
 FRAGMENTS = *kconfig.list_fragments(QemuDriver.name), Path(__file__).with_name("debug.config")
 OPTIONS = "-m", "900"
 """KASAN's shadow memory, red zones and quarantine need more memory than any test asks for."""
+SLOWNESS = 2
 
 
 def make_debug_kernel(report):

@@ -46,6 +46,9 @@ WORKLOADS: dict[str, tuple[Action, float]] = {
 }
 """Each workload's operation, and the mean seconds between two operations on one of three nodes."""
 
+SLOWNESS = int(os.environ.get("SOAK_SLOWNESS", "1"))
+"""The factor for all pauses. At the usual pace, emulated nodes would only run into timeouts."""
+
 PR_SET_PDEATHSIG = 1
 
 
@@ -68,7 +71,7 @@ def _work(worker: Worker, receivers: dict[str, Action]) -> None:
         time.sleep(1)
         return
     action, pause_s = WORKLOADS[worker.workload]
-    pause_s *= len(NODES) / len(WORKING)  # each further node makes an operation dearer
+    pause_s *= SLOWNESS * len(NODES) / len(WORKING)  # each further node makes an operation dearer
     shortest = 0.0
     while _rest(pause_s * worker.random.uniform(shortest, shortest + 1)) and worker.perform(action):
         shortest = 0.5
