@@ -18,17 +18,8 @@ from ssi.host.build.options import Report
 from ssi.host.build.plan import ensure
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.paths import TOP
-from support.clusters import (
-    DRIVER,
-    IS_DEBUG_KERNEL,
-    Cluster,
-    Images,
-    Ssi,
-    make_home,
-    share_images,
-    started,
-)
-from support.debugkernel import make_debug_kernel
+from support.clusters import DRIVER, Cluster, Images, Ssi, make_home, share_images, started
+from support.debugkernel import IS_DEBUG_KERNEL, make_debug_kernel
 from support.person import Person, normal_user
 from support.pool import Pool, uses_pool
 
@@ -80,7 +71,9 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
             shutil.copytree(logs, kept / logs.parent.name, dirs_exist_ok=True)
         if (failed := person.home / "state/ssi/failed-boot").exists():
             shutil.copytree(failed, kept / "failed-boot", dirs_exist_ok=True)
-        keep_blocked(item, kept)
+        # A test that has timed out is interrupted again and again.
+        with contextlib.suppress(pytest.fail.Exception):
+            keep_blocked(item, kept)
         kept.mkdir(parents=True, exist_ok=True)
         (kept / "failure").write_text(report.longreprtext)
         report.sections.append(("logs", f"kept in {kept}"))
@@ -124,7 +117,7 @@ def settled(person: Person) -> Iterator[None]:
 def images(person: Person) -> Images:
     """The images that `ssi build all` made, where the person can read them."""
     built = find_artifacts(DRIVER)
-    kernel = make_debug_kernel(Report()) if IS_DEBUG_KERNEL else built.kernel
+    kernel = make_debug_kernel(DRIVER, Report()) if IS_DEBUG_KERNEL else built.kernel
     assert kernel, f"no kernel: run `ssi build all --driver {DRIVER.name}`"
     assert built.ramdisk, "no ramdisk: run `ssi build all`"
     assert built.root, "no root: run `ssi build all`"

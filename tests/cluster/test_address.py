@@ -56,11 +56,12 @@ for _ in range(int(sys.argv[2])):
 KEEP = (
     ADDRESS
     + """
-import socket, sys
+import socket, sys, time
 lines = {}
 while len(lines) < int(sys.argv[2]):
     line = socket.create_connection((ADDRESS, int(sys.argv[1])), 5)
-    lines.setdefault(line.recv(1).decode(), line)
+    if lines.setdefault(line.recv(1).decode(), line) is not line:
+        time.sleep(0.2)  # a node that this loop keeps busy would get no connection
 print("ready", flush=True)
 for word in sys.stdin:
     said = []

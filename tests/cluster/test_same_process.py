@@ -27,6 +27,8 @@ MAY_DIFFER = {
     "an object without a name is a new inode": r"""
         (/fd/|/fdinfo/|fstat\ )(\S*pipe|\S*pair|client|accepted|listener|udp|memfd|stdout)
         (\ ino|\ ctime_ns)? | fstat\ (memfd|stdout)\ mtime_ns""",
+    "each kernel numbers its one anonymous inode on whichever CPU it boots": r"""
+        (/fdinfo/|fstat\ )(epoll|eventfd|inotify|timerfd)\ ino""",
     "a deleted file is opened without its name": "/fd/deleted",
     "a pipe that stays behind has two more lines": r"/fdinfo/stdout\ (as-pipe|cuse-handle)",
     "CRIU has used root's rights, and has written to the mappings": r"/stat\ 9 | /smaps\ [13]",

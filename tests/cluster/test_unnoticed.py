@@ -4,6 +4,7 @@
 import pytest
 
 from ssi.host.paths import TOP
+from support.clusters import CPUS
 from support.marks import slowly
 
 pytestmark = pytest.mark.short
@@ -162,7 +163,7 @@ print(len(cpus) // mask[0].bit_count(), os.sched_getaffinity(0) == {max(cpus)})
 def test_other_pools_count_all_cpus(trio):
     script = 'nproc; echo $PYTEST_XDIST_AUTO_NUM_WORKERS; python3 -c "$0"'
     asks = "import os; print(os.cpu_count(), os.sysconf('SC_NPROCESSORS_ONLN'))"
-    assert trio.run(1, "bash-ll", "-c", script, asks).split() == ["3"] * 4
+    assert trio.run(1, "bash-ll", "-c", script, asks).split() == [str(3 * int(CPUS))] * 4
 
 
 def test_a_stopped_process_reads_nothing_on_its_way(trio):

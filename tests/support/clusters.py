@@ -24,6 +24,7 @@ from ssi.host.nodes.choice import parse_choice
 from ssi.host.paths import cache_dir, using_directories
 from ssi.testing import Job, NodeLost, wait_until
 from support import debugkernel
+from support.debugkernel import IS_DEBUG_KERNEL
 from support.person import Person
 from support.tracebacks import Tracebacks
 
@@ -34,7 +35,6 @@ DRIVER = make_driver(parse_choice(os.environ.get("TEST_DRIVER"), None))
 """The driver of the clusters that start with the fixtures' images."""
 DISK, CONSOLE = {"uml": ("ubd", "tty0"), "qemu": ("vd", "ttyS0")}[DRIVER.name]
 """The names in a node's /dev: of a disk without its letter, and of the console."""
-IS_DEBUG_KERNEL = os.environ.get("TEST_KERNEL") == "debug"
 SLOWNESS = DRIVER.features.slowness * (debugkernel.SLOWNESS if IS_DEBUG_KERNEL else 1)
 """About how many times slower the nodes are than those of UML."""
 

@@ -15,6 +15,7 @@ from ssi.host.paths import TOP
 from support.results import ask_git, name_commit, read_results, write_durations
 
 RESULTS = TOP / "build/test-results"
+PYTHON = sys.executable, "-P", "-m"
 OF_MAKE = {"PYTHONPATH", "MAKEFLAGS"}
 """These variables are for this script, and not for the tests."""
 
@@ -105,15 +106,15 @@ def run_part(part, files, workers):
         subprocess.run([TOP / "tools/install-packages", LIST, part.driver], check=True)
         subprocess.run([TOP / "bin/ssi", "build", "kernel", "--driver", part.driver], check=True)
         if part.variables.get("TEST_KERNEL") == "debug":
-            subprocess.run([sys.executable, "-P", "-m", "support.debugkernel"], check=True)
+            subprocess.run([*PYTHON, "support.debugkernel", part.driver], check=True)
         environment |= {"TEST_DRIVER": part.driver, **part.variables}
-        workers = max(1, workers // 2)  # emulated nodes compute more than they wait
+        workers = max(1, workers // 2)  # these nodes compute more than they wait
     if part.machines:
         subprocess.run([TOP / "tools/install-packages", LIST, "machines"], check=True)
         options.append("--exitfirst")  # each test needs the machines as the test before left them
     elif not part.alone:
         options += [f"-n{min(workers, len(files))}", "--dist=loadfile", "--no-loadscope-reorder"]
-    argv = [sys.executable, "-P", "-m", "pytest", *options, *files]
+    argv = [*PYTHON, "pytest", *options, *files]
     pytest = subprocess.Popen(argv, cwd=TOP, env=environment)
     try:
         return pytest.wait() == 0

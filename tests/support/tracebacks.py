@@ -7,10 +7,11 @@ from pathlib import Path
 
 from ssi.common.logfile import Tail
 from ssi.common.logline import parse_line
+from support.debugkernel import IS_DEBUG_KERNEL
 
 BEGINS = "Traceback (most recent call last):"
-KERNEL_BUG = "BUG: ", "WARNING: "
-"""A kernel goes on after some of these reports, and may hang much later."""
+KERNEL_BUG = ("BUG: ", "WARNING: ") if IS_DEBUG_KERNEL else "BUG: "
+"""A kernel goes on after some of these reports, and may hang much later. lockdep only warns."""
 MOST = 60
 """Lines of one that are shown."""
 
