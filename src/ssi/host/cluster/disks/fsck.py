@@ -26,6 +26,11 @@ _HARMLESS = re.compile(
     re.VERBOSE,
 )
 
+_EMPTY_ORPHAN = re.compile(
+    r"Found unlinked inode at .*\s+Unlinked inode has zero size\s+Unlinked inode left unlinked"
+)
+"""A new file that had no name yet at a crash. Without the second line, data has lost its name."""
+
 
 class Finding(enum.Enum):
     """The state of a file system."""
@@ -40,6 +45,7 @@ def judge(status: int, report: str) -> Finding:
     """Return the meaning of fsck's exit status and output."""
     if status == 0:
         return Finding.SOUND
+    report = _EMPTY_ORPHAN.sub("", report)
     lines = map(str.strip, re.sub(r"\d+ percent complete\.", "", report).splitlines())
     # Wrong counts in a resource group are real damage unless unused blocks explain them.
     is_explained = "RG #" not in report or "FSCK saw 0" in report

@@ -16,3 +16,9 @@ RG #97436 (0x17c9c) Inode count inconsistent: is 1953 should be 1951
 def test_an_inode_without_content_and_name_is_no_damage():
     assert judge(UNCORRECTED, CUT_SHORT) is Finding.UNTIDY
     assert judge(UNCORRECTED, CUT_SHORT + "any other line") is Finding.DAMAGED
+
+
+def test_a_file_without_a_name_is_damage_unless_it_is_empty():
+    found, left = "Found unlinked inode at 1065059 (0x104063)\n", "Unlinked inode left unlinked\n"
+    assert judge(UNCORRECTED, f"{found}Unlinked inode has zero size\n{left}") is Finding.UNTIDY
+    assert judge(UNCORRECTED, found + left) is Finding.DAMAGED
