@@ -132,7 +132,7 @@ class TestFiveNodesOnThreeHosts:
 
     def test_the_nodes_run_on_their_hosts_and_open_no_port(self, ssi, cluster, hosts):
         assert list_hosts(cluster) == {1: "localhost", 2: "localhost", 3: "a", 4: "a", 5: "b"}
-        assert hosts[1].list_processes()[cluster.status()[5]["pid"]] == "linux"
+        assert hosts[1].list_processes()[cluster.status()[5]["pid"]] in {"linux", "qemu"}
         assert ssi("ls", "-v").split()[-1] == "b"
         assert {line.split()[4][-5:] for line in hosts[1].run("ss -Hlntu").splitlines()} == {
             ":2222"
