@@ -6,7 +6,7 @@
 
 from struct import Struct
 
-VERSION = 1
+VERSION = 2
 PR_GET_VERSION = 0x55100009
 IOC = 0xE6
 MAX_NODE = 127
@@ -139,6 +139,7 @@ localhost_news = Struct("=QQ32H")
 localhost_client = Struct("=16s16sHHI")
 uml_pauses = Struct("=q")
 uml_turns = Struct("=I")
+uml_replay = Struct("=qqQqQQi16sI")
 uml_undo_log = Struct("=Q")
 uml_undo_entry = Struct("=QQ")
 host_lock = Struct("=qii")

@@ -24,7 +24,7 @@
  * 0x55100001, ioctls on mainline's files have the type `SSI_IOC`, and flags take the highest bits.
  */
 
-#define SSI_VERSION		1
+#define SSI_VERSION		2
 #define SSI_PR_GET_VERSION	0x55100009	/* prctl() returns the running kernel's version */
 #define SSI_IOC			0xE6
 
@@ -491,6 +491,22 @@ struct ssi_uml_pauses {
 
 struct ssi_uml_turns {
 	uint32_t turn_ns;	/* 0 for no time slices */
+};
+
+/*
+ * replay=FD[,SOCKET]: the state of a kernel that runs in virtual time. The host begins a slice by sending a byte on
+ * the socket, and the kernel ends it in the same way. Times are nanoseconds since 1970.
+ */
+struct ssi_uml_replay {
+	int64_t now_ns;		/* the kernel's clock, which the host advances between slices */
+	int64_t until_ns;	/* from the host: the end of the slice */
+	uint64_t seed;		/* from the host */
+	int64_t wake_ns;	/* when the kernel needs its next slice, unless it gets input */
+	uint64_t entries;	/* the number of system calls and faults so far */
+	uint64_t digest;	/* of the registers at each entry, and of the data on the serial lines */
+	int32_t pid;		/* the process that runs, or has run last */
+	char name[16];
+	uint32_t unused;
 };
 
 /* undo_log=UNIT,FD: this head, then an entry and the former data of each write since the last flush */
