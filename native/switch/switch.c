@@ -32,6 +32,9 @@
  * the director: there reading does pause.) corosync's frames and ARP go ahead in a node's queue, so that they do not
  * wait behind a user's flood. Among many nodes, corosync's multicasts wait for the node's next other frame, usually the
  * token: each would otherwise wake all nodes.
+ *
+ * With `--replay STATE SOCKET EPOLL`, the switch runs in virtual time, in slices as a kernel does (struct
+ * ssi_uml_replay). Its work takes no time. The supervisor grants a slice when the descriptor EPOLL is readable.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -46,6 +49,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/queue.h>
 #include <sys/random.h>
@@ -83,6 +87,7 @@ enum {
 	DELAYED_BYTES = 64 << 20,
 	PPM = 1000000,
 	REORDER_US = 100000, /* a reordered frame is so much later at most */
+	WIRE_US = 200, /* in a replay, any frame is so much later at most */
 	LONGEST_DELAY_US = 60 * 1000000,
 	CAPTURE_BYTES = 32 << 20, /* of each of the two files */
 };
@@ -202,6 +207,7 @@ static unsigned char tcp_uplinks[NODES][1 << 16], udp_uplinks[NODES][1 << 16];
 static int epoll_fd, timer_fd;
 static int capture_fds[2] = { -1, -1 };
 static uint64_t random_state;
+static struct ssi_uml_replay *replay; /* NULL in real time */
 static struct report answer;
 static bool answer_waits, has_unreported;
 static uint32_t control_events = EPOLLIN;
@@ -212,13 +218,20 @@ static _Noreturn void die(const char *what)
 	exit(1);
 }
 
-static uint64_t now_ns(void)
+static uint64_t read_clock(clockid_t clock)
 {
 	struct timespec now;
 
-	if (clock_gettime(CLOCK_MONOTONIC, &now) < 0)
+	if (replay)
+		return (uint64_t)replay->now_ns;
+	if (clock_gettime(clock, &now) < 0)
 		die("clock_gettime");
 	return (uint64_t)now.tv_sec * 1000000000U + (uint64_t)now.tv_nsec;
+}
+
+static uint64_t now_ns(void)
+{
+	return read_clock(CLOCK_MONOTONIC);
 }
 
 /* splitmix64: no secret depends on it. */
@@ -571,10 +584,17 @@ static void insert_delayed(struct frame *frame)
 	delayed_bytes += frame->length;
 }
 
-static void set_timer(void)
+/* The time at which the next frame is due, or 0. */
+static uint64_t next_due(void)
 {
 	const uint64_t first = delayed_count ? TAILQ_FIRST(&delayed)->due : 0;
-	const uint64_t due = !first || (gathered_due && gathered_due < first) ? gathered_due : first;
+
+	return !first || (gathered_due && gathered_due < first) ? gathered_due : first;
+}
+
+static void set_timer(void)
+{
+	const uint64_t due = next_due();
 	struct itimerspec when = {
 		.it_value = { (time_t)(due / 1000000000U), (long)(due % 1000000000U) },
 	};
@@ -594,6 +614,8 @@ static void delay(struct port *from, struct port *to, const struct link *link, c
 	if (link->jitter_us)
 		wait += random_below(2 * link->jitter_us + 1);
 	wait -= wait < link->jitter_us ? wait : link->jitter_us;
+	if (replay)
+		wait += random_below(WIRE_US);
 	if (delayed_count < DELAYED_FRAMES && delayed_bytes + part->iov_len <= DELAYED_BYTES)
 		frame = new_frame(part->iov_base, part->iov_len, 0);
 	if (!frame) {
@@ -648,7 +670,6 @@ static void capture(const struct iovec *part)
 {
 	static unsigned current;
 	static off_t size;
-	struct timespec now;
 
 	if (capture_fds[0] < 0 || capture_fds[1] < 0 || network_of(part->iov_base) != TEST_NETWORK)
 		return;
@@ -656,8 +677,8 @@ static void capture(const struct iovec *part)
 		current = !current;
 		size = 0;
 	}
-	clock_gettime(CLOCK_REALTIME, &now);
-	uint32_t head[] = { (uint32_t)now.tv_sec, (uint32_t)(now.tv_nsec / 1000), (uint32_t)part->iov_len,
+	const uint64_t now_us = read_clock(CLOCK_REALTIME) / 1000;
+	uint32_t head[] = { (uint32_t)(now_us / 1000000), (uint32_t)(now_us % 1000000), (uint32_t)part->iov_len,
 			    (uint32_t)part->iov_len };
 	const struct iovec record[] = { { head, sizeof head }, *part };
 	const ssize_t length = (ssize_t)(sizeof head + part->iov_len);
@@ -828,7 +849,7 @@ static void pass(struct port *from, struct port *to, const struct iovec *part, s
 	const struct link *link = &faults->link[from->node][to->node];
 	const size_t tag = is_tagged(frame) ? VLAN_BYTES : 0;
 	const bool is_split = faults->group[from->node] != faults->group[to->node];
-	const bool is_slow = link->delay_us || link->jitter_us || link->reorder_ppm;
+	const bool is_slow = replay || link->delay_us || link->jitter_us || link->reorder_ppm;
 
 	/* Without ARP, a cut in one direction would soon be a cut in both. */
 	if (network == TEST_NETWORK && finds_neighbour(frame + tag, part->iov_len - tag)) {
@@ -912,6 +933,18 @@ static int receive_batch(int fd, struct mmsghdr *messages, struct iovec *parts)
 	return recvmmsg(fd, messages, BATCH, MSG_DONTWAIT, NULL);
 }
 
+/* Add a frame to the digest of the replay, with FNV-1a. */
+static void hash_frame(const struct iovec *part)
+{
+	const unsigned char *bytes = part->iov_base;
+	uint64_t digest = replay->digest;
+
+	for (size_t i = 0; i < part->iov_len; i++)
+		digest = (digest ^ bytes[i]) * 0x100000001b3U;
+	replay->digest = digest;
+	replay->entries++;
+}
+
 static void read_node(struct port *port, uint32_t events)
 {
 	struct mmsghdr messages[BATCH];
@@ -933,6 +966,8 @@ static void read_node(struct port *port, uint32_t events)
 		else {
 			if (parts[i].iov_len >= HEADER_BYTES)
 				capture(&parts[i]);
+			if (replay)
+				hash_frame(&parts[i]);
 			forward(port, &parts[i], &run);
 		}
 	}
@@ -1298,10 +1333,10 @@ static void serve_port(uint32_t tag, uint32_t events)
 }
 
 /* Returns false when the supervisor is gone. */
-static bool serve_once(void)
+static bool serve_once(int timeout_ms)
 {
 	struct epoll_event events[EVENTS];
-	int count = epoll_wait(epoll_fd, events, EVENTS, -1);
+	int count = epoll_wait(epoll_fd, events, EVENTS, timeout_ms);
 	bool continues = true;
 
 	if (count < 0 && errno != EINTR)
@@ -1316,26 +1351,23 @@ static bool serve_once(void)
 		else
 			continues = !(events[i].events & (EPOLLHUP | EPOLLERR));
 	}
-	set_timer();
 	report_and_watch_control();
 	return continues;
 }
 
-static void set_up(void)
+static void set_up(int epoll)
 {
 	/* Also when the supervisor's end of the control socket leaked into a process that outlives it. */
 	if (prctl(PR_SET_PDEATHSIG, SIGKILL) < 0)
 		die("prctl");
 	signal(SIGPIPE, SIG_IGN);
-	if (getrandom(&random_state, sizeof random_state, 0) != sizeof random_state)
-		die("getrandom");
 	for (unsigned i = 0; i < PORT_KINDS * NODES; i++) {
 		struct port *port = &ports[i / NODES][i % NODES];
 
 		*port = (struct port){ .fd = -1, .kind = (enum port_kind)(i / NODES), .node = i % NODES };
 		TAILQ_INIT(&port->held);
 	}
-	epoll_fd = epoll_create1(EPOLL_CLOEXEC);
+	epoll_fd = epoll;
 	timer_fd = timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK | TFD_CLOEXEC);
 	if (epoll_fd < 0 || timer_fd < 0)
 		die("epoll_create1 or timerfd_create");
@@ -1343,13 +1375,42 @@ static void set_up(void)
 	watch_fd(EPOLL_CTL_ADD, timer_fd, TAG_TIMER, EPOLLIN);
 }
 
+static void run_in_real_time(void)
+{
+	if (getrandom(&random_state, sizeof random_state, 0) != sizeof random_state)
+		die("getrandom");
+	while (serve_once(-1))
+		set_timer();
+}
+
+static void run_in_slices(int state_fd, int socket_fd)
+{
+	char byte;
+
+	replay = mmap(NULL, sizeof *replay, PROT_READ | PROT_WRITE, MAP_SHARED, state_fd, 0);
+	if (replay == MAP_FAILED)
+		die("mmap");
+	random_state = replay->seed;
+	while (read(socket_fd, &byte, 1) == 1 && serve_once(0)) {
+		deliver_due();
+		report_and_watch_control();
+		replay->wake_ns = (int64_t)next_due();
+		if (write(socket_fd, &byte, 1) != 1)
+			return;
+	}
+}
+
 int main(int argc, char **argv)
 {
+	if (argc == 5 && !strcmp(argv[1], "--replay")) {
+		set_up(atoi(argv[4]));
+		run_in_slices(atoi(argv[2]), atoi(argv[3]));
+		return 0;
+	}
 	/* Does this host's C library load the program? */
 	if (argc > 1)
 		return strcmp(argv[1], "--check") != 0;
-	set_up();
-	while (serve_once())
-		;
+	set_up(epoll_create1(EPOLL_CLOEXEC));
+	run_in_real_time();
 	return 0;
 }

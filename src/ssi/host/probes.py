@@ -37,6 +37,7 @@ call("close_range", 436, 1000, 1000, 0)
 libc.syscall(101, 8, 0, 0, 0)
 """
 _PTRACE = 'call("ptrace", 101, 0, 0, 0, 0)'  # PTRACE_TRACEME
+_CPUID = 'call("arch_prctl", 158, 0x1012, 1)'  # ARCH_SET_CPUID, with the present value
 
 
 def try_command(*argv: str, timeout_s: float = PROBE_S) -> str | None:
@@ -79,6 +80,11 @@ def try_seccomp() -> str | None:
 def try_ptrace() -> str | None:
     """Return why UML's ptrace mode cannot work here, None when it can."""
     return try_command(sys.executable, "-ISc", _CALLING + _PTRACE)
+
+
+def try_replay() -> str | None:
+    """Return why this host cannot use seccomp mode and trap CPUID, None when it can."""
+    return try_command(sys.executable, "-ISc", _CALLING + _SECCOMP + _CPUID)
 
 
 def find_executable_dir() -> Path | None:

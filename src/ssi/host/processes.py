@@ -8,6 +8,10 @@ import contextlib
 import ctypes
 import os
 import signal
+import socket
+import struct
+import subprocess
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import IO
@@ -19,6 +23,7 @@ GONE_OR_HIDDEN = FileNotFoundError, ProcessLookupError, PermissionError
 
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 
+_PEER = struct.Struct("3i")
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -78,6 +83,20 @@ def list_process_tree(pid: int) -> list[int]:
     return []
 
 
+def list_descendants(pid: int) -> list[int]:
+    """Return the children of a process, their children, and so on."""
+    return [
+        one for child in list_process_tree(pid)[1:] for one in (child, *list_descendants(child))
+    ]
+
+
+def read_peer(connection: socket.socket) -> tuple[int, int]:
+    """Return the PID and the user ID of the process at the other end of a Unix socket."""
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
+    pid, uid, _ = _PEER.unpack(credentials)
+    return pid, uid
+
+
 def read_stats(group: int, pids: Iterable[int]) -> dict[int, list[str]]:
     """Return the fields after the name in /proc/PID/stat, for the live `pids` in `group`."""
     stats = {}
@@ -99,6 +118,16 @@ def reap_group(group: int) -> None:
     with contextlib.suppress(ChildProcessError):
         while os.waitpid(-group, os.WNOHANG)[0]:
             pass
+
+
+def end_group(leader: subprocess.Popen[bytes]) -> None:
+    """Kill a process and its group, and block until all have exited."""
+    send_kill(leader.pid)
+    leader.wait()
+    while group_members(leader.pid):
+        send_kill(leader.pid)
+        time.sleep(0.005)  # the kernel does not report the end of a group
+    reap_group(leader.pid)
 
 
 class ProcessGroup:

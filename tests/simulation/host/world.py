@@ -17,6 +17,7 @@ from ssi.host.cluster import requests
 from ssi.host.cluster.spec import LAST_ID, ClusterSpec
 from ssi.host.cluster.supervisor.control import ControlServer
 from ssi.host.cluster.supervisor.decisions import machine
+from ssi.host.cluster.supervisor.modes import Mode
 from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.net.faults import Faults
 
@@ -53,7 +54,7 @@ class World:
         self.hosts = Hosts(self)
         self.switch = Switch(self)
         self.supervisor = Supervisor(self.spec, bytes(32), self.hosts, self.switch, group)
-        self.control = ControlServer(self.supervisor, NoPorts())
+        self.control = ControlServer(self.supervisor, NoPorts(), Mode(self.spec))
         self.requests = []
 
     def chance(self, share):

@@ -15,6 +15,7 @@ from ssi.common.hostmessages import Log
 from ssi.common.logfile import Tail, append, older
 from ssi.common.logline import HOST, LogLine, now_us, parse_line, split_text
 from ssi.common.watch import Watch
+from ssi.host.cluster.date import read_date_us
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 
 LIMIT = 8 << 20
@@ -30,7 +31,7 @@ POLL_MS = 1000
 def append_log(place: ClusterPlace, node: int, log: Log) -> None:
     """Append one line of a node to its log."""
     # The node uses the host's clock, so a time in the future is wrong.
-    time_us = min(log.time, now_us())
+    time_us = min(log.time, read_date_us())
     if not re.fullmatch("[a-z_]{1,16}", log.source):
         raise ProtocolError(f"field 'source' is {log.source!r:.60}")
     text = "".join(

@@ -13,8 +13,9 @@ from pathlib import Path
 
 from ssi.common.hostmessages import ProgramLog
 from ssi.common.logfile import append, older
-from ssi.common.logline import now_us, render_time, split_text
+from ssi.common.logline import render_time, split_text
 from ssi.common.wire import Value
+from ssi.host.cluster.date import read_date_us
 from ssi.host.cluster.history import LIMIT
 
 BOOT = "boot"
@@ -34,7 +35,7 @@ def append_lines(file: Path, log: ProgramLog) -> None:
     lines = split_text(log.data.decode(errors="backslashreplace")) if log.data else []
     if log.skipped:
         lines[:1] = [f"[{log.skipped} bytes were left out] {''.join(lines[:1])}"]
-    prefix = f"{render_time(now_us())} {split_text(log.path)[0]}: "
+    prefix = f"{render_time(read_date_us())} {split_text(log.path)[0]}: "
     with contextlib.suppress(OSError):  # a full disk must not stop the cluster
         append(file, "".join(f"{prefix}{line}\n" for line in lines), LIMIT)
 

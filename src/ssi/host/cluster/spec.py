@@ -21,6 +21,7 @@ from ssi.common.wire import Value
 from ssi.host.cluster.kinds import SINGLE_IMAGE, ClusterKind, choose_kind
 from ssi.host.nodes.choice import AUTO, UML, DriverChoice
 from ssi.host.paths import make_own, runtime_dir, state_dir
+from ssi.host.replay.settings import Replay
 
 if TYPE_CHECKING:
     from ssi.host.nodes.driver import Driver
@@ -105,6 +106,8 @@ class ClusterSpec(Value):
     """Whether the nodes send their programs' logs to the host, for a test's report."""
     captures: bool = False
     """Whether the switch records the packets of the test network."""
+    replay: Replay | None = None
+    """What decides the run, if the cluster runs in virtual time."""
 
     @property
     def names(self) -> NodeNames:
@@ -156,6 +159,7 @@ class ClusterSpec(Value):
         fields = {**vars(self), "separate": self.separate}
         del fields["kind"], fields["warns_of_bypass"]
         fields["roles"] = [*map(vars, self.roles)]
+        fields["replay"] = self.replay and vars(self.replay)
         return json.dumps(fields, default=os.fspath, indent=1)
 
     @classmethod
@@ -167,6 +171,7 @@ class ClusterSpec(Value):
         if address := fields.pop("address", None):  # an older version had a single address
             fields["addresses"] = [address]
         fields["roles"] = [Role(**_with_tuples(role)) for role in fields.get("roles", ())]
+        fields["replay"] = Replay(**fields["replay"]) if fields.get("replay") else None
         separate = fields.pop("separate", None)
         return cls(**_with_tuples(fields)).with_separate(separate=separate)
 
@@ -243,6 +248,11 @@ class ClusterPlace:
     def control(self) -> Path:
         """The supervisor's socket."""
         return self.runtime / "control"
+
+    @property
+    def clock(self) -> Path:
+        """The socket through which a test lets virtual time pass."""
+        return self.runtime / "clock"
 
     @property
     def sockets(self) -> Path:

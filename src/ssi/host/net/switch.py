@@ -11,7 +11,7 @@ import os
 import socket
 import struct
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from pathlib import Path
 from typing import Self
 
@@ -129,14 +129,21 @@ class Switch:
 
     @classmethod
     @contextlib.asynccontextmanager
-    async def running(cls, program: Path | None = None) -> AsyncIterator[Self]:
-        """Run a switch for the duration of the block; the switch also exits with this process."""
+    async def running(
+        cls, program: Path | None = None, replay: Sequence[int] = ()
+    ) -> AsyncIterator[Self]:
+        """Run a switch for the duration of the block; the switch also exits with this process.
+
+        `replay` are the descriptors for the switch's option of that name.
+        """
         path = program or await asyncio.to_thread(native.program, "switch")
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with ours:
             with theirs:
                 process = await asyncio.create_subprocess_exec(
                     path,
+                    *(["--replay", *map(str, replay)] if replay else []),
+                    pass_fds=replay,
                     stdin=theirs.fileno(),
                     stdout=asyncio.subprocess.DEVNULL,
                     stderr=asyncio.subprocess.PIPE,

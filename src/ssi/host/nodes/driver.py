@@ -17,6 +17,7 @@ from ssi.host.checks import Check
 from ssi.host.nodes.backtrace import Frame
 from ssi.host.nodes.node import Attachments, VirtualNode
 from ssi.host.nodes.specs import Boot, BootPlace, NodeSpec
+from ssi.host.replay.simulation import Simulation
 
 
 class Features(Value):
@@ -126,6 +127,12 @@ class Driver(Protocol):
 
     def open_runner(self, cpus: int, find_program: Callable[[str], Path]) -> Runner:
         """Return a runner for nodes with `cpus` CPUs, which may use our programs in native/."""
+
+    def check_replay(self, kernel: Path | None) -> None:
+        """Raise SsiError unless this host, and a kernel that the user chose, can run a replay."""
+
+    def open_replay_runner(self, simulation: Simulation) -> Runner:
+        """Return a runner whose nodes run in virtual time. `check_replay` must have passed."""
 
     async def run_once(self, boot: Boot, place: BootPlace, on_report: Callable[[str], None]) -> str:
         """Run a kernel until it exits; return the message of its panic, or an empty string.

@@ -61,6 +61,8 @@ class Attachments(Value):
     driver_log: Path
     servers: Collection[int] = ()
     """The process groups that serve the node's volumes."""
+    name: str = ""
+    """The node's host name, for messages."""
 
 
 class KernelEnds(Value):

@@ -9,6 +9,7 @@ from pathlib import Path
 from ssi.common.addresses import MTU
 from ssi.common.wire import Value
 from ssi.host.nodes.choice import AUTO
+from ssi.host.replay.settings import Replay
 
 
 class Disk(Value):
@@ -87,6 +88,8 @@ class Boot(Value):
     """Whether the writes to the first disk are discarded at the end."""
     guarded: bool = False
     accelerator: str = AUTO
+    replay: Replay | None = None
+    """The seed and the date with which the kernel writes the same data in each run."""
 
 
 class BootPlace(Value):

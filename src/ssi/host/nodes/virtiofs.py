@@ -8,12 +8,13 @@ import contextlib
 import functools
 import os
 import socket
+import subprocess
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import IO
 
 from ssi.host.probes import try_command, try_seccomp
-from ssi.host.processes import ProcessGroup
+from ssi.host.processes import end_group
 from ssi.host.volume import Volume
 
 
@@ -55,11 +56,9 @@ async def serving(
 ) -> AsyncIterator[int]:
     """Serve a volume at the socket `path`; yields the server's process group."""
     with socket.create_server(os.fspath(path), family=socket.AF_UNIX) as listener:
-        process = await asyncio.create_subprocess_exec(
-            *virtiofsd,
-            f"--fd={listener.fileno()}",
-            *_list_options(volume, number),
-            stdin=asyncio.subprocess.DEVNULL,
+        process = subprocess.Popen(  # noqa: ASYNC220 - a replay cannot await a process
+            [*virtiofsd, f"--fd={listener.fileno()}", *_list_options(volume, number)],
+            stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
             pass_fds=[listener.fileno()],
@@ -69,5 +68,5 @@ async def serving(
         yield process.pid
     finally:
         # A dead node's last write must be complete before its locks are released.
-        await ProcessGroup(process).kill()
+        await asyncio.to_thread(end_group, process)
         path.unlink(missing_ok=True)

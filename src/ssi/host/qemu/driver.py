@@ -6,6 +6,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
+from typing import NoReturn
 
 from ssi.host.checks import Check
 from ssi.host.nodes.choice import AUTO, KVM, QEMU, TCG
@@ -14,11 +15,15 @@ from ssi.host.nodes.specs import Boot, BootPlace
 from ssi.host.packages import Need
 from ssi.host.processes import read_proc
 from ssi.host.qemu import panics, probes, runner
+from ssi.host.replay.settings import ReplayError
+from ssi.host.replay.simulation import Simulation
 
 EMULATION_SLOWNESS = 5
 
 _HEADER = struct.Struct("<514x4s8xH")
 """The start of a bzImage: its magic, and the offset of its version from byte 512."""
+
+NO_REPLAY = "a replay cannot use QEMU, whose nodes run in real time"
 
 
 class QemuDriver:
@@ -85,6 +90,12 @@ class QemuDriver:
 
     def can_use_base(self, kernel: Path) -> bool:  # noqa: ARG002
         return True
+
+    def check_replay(self, kernel: Path | None) -> NoReturn:  # noqa: ARG002
+        raise ReplayError(NO_REPLAY, hint='use the driver "uml"')
+
+    def open_replay_runner(self, simulation: Simulation) -> NoReturn:  # noqa: ARG002
+        raise ReplayError(NO_REPLAY)
 
     def open_runner(self, cpus: int, find_program: Callable[[str], Path]) -> Runner:  # noqa: ARG002
         return runner.QemuRunner(find_program, uses_kvm=self._uses_kvm)

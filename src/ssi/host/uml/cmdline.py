@@ -15,6 +15,8 @@ from ssi.host.nodes.specs import Boot, NodeSpec
 VIRTIO_ID_FS = 26
 DISK_BASE = "disk_base"
 """The parameter for the descriptor of the root disk's base (uml-disk-base.patch)."""
+REPLAY = "replay="
+"""The parameter for virtual time (uml-replay.patch)."""
 
 DELAY_LOOP = "lpj=30000000"
 """Saves the kernel 0.1 s of calibration; no UML driver needs exact busy waits."""
@@ -72,6 +74,11 @@ def wire_argument(node: int, fd: int, mtu: int = MTU) -> str:
     because, without its queue, the driver drops frames that the socket does not accept immediately.
     """
     return f"vec0:transport=fd,fd={fd},depth=64,gro=0,mtu={mtu},mac={node_mac(node)}"
+
+
+def replay_argument(*descriptors: int) -> str:
+    """Return the parameter for virtual time, given the state's file and perhaps the socket."""
+    return REPLAY + ",".join(map(str, descriptors))
 
 
 def _list_volumes(sockets: Sequence[Path]) -> list[str]:

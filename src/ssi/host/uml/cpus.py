@@ -18,10 +18,10 @@ import os
 import random
 import weakref
 from collections.abc import Collection, Iterator, Mapping
-from pathlib import Path
 
 from ssi.common import uapi
 from ssi.common.nodes import FEW
+from ssi.host.cpuload import TICKS, find_free, read_idle
 from ssi.host.processes import group_members
 from ssi.host.syscalls import memfd_create
 from ssi.host.uml.activity import read_activity
@@ -30,17 +30,11 @@ logger = logging.getLogger(__name__)
 
 POLL_S = 1.0
 ROTATION_S = 0.1
-FULL, IDLE = 0.1, 0.5
-"""The idle shares of an overloaded CPU and of a lightly loaded CPU."""
 ALONE = 0.8
 """A node that gets this share of its CPU has no competitor, and stays."""
 RESTS = 0.02
 """Moving a node that uses less would not relieve its CPU, and would crowd the other one later."""
 TURN_NS = 4_000_000
-
-_TICKS = os.sysconf("SC_CLK_TCK")
-_IDLE = slice(3, 5)
-"""In /proc/stat: idle, and waiting for a disk."""
 
 
 class Cpus:
@@ -103,12 +97,12 @@ class Cpus:
 
     async def watch(self) -> None:
         """Rebind nodes from overloaded to idle CPUs, until cancelled."""
-        idle, used = _read_idle(), dict[int, float]()
+        idle, used = read_idle(), dict[int, float]()
         # A container's /proc/stat may number the CPUs differently, or omit them.
         while self._each == 1 and len(measured := [one for one in self._all if one in idle]) > 1:
             await asyncio.sleep(POLL_S)
-            before, idle = idle, _read_idle()
-            shares = {one: (idle.get(one, 0) - before[one]) / (POLL_S * _TICKS) for one in measured}
+            before, idle = idle, read_idle()
+            shares = {one: (idle.get(one, 0) - before[one]) / (POLL_S * TICKS) for one in measured}
             free, full = find_free(shares)
             earlier, used = used, self._read_used(full) if full else {}
             group = find_crowded(
@@ -129,13 +123,6 @@ class Cpus:
         return found
 
 
-def find_free(shares: Mapping[int, float]) -> tuple[int, set[int]]:
-    """Return the idlest CPU and the overloaded CPUs to relieve, given idle shares."""
-    free = max(shares, key=shares.__getitem__)
-    full = {one for one, share in shares.items() if share < FULL}
-    return free, full if shares[free] > IDLE else set()
-
-
 def find_crowded(used: Mapping[int, float]) -> int:
     """Return the process group to rebind, given each group's CPU share; 0 if none."""
     crowded = [group for group, share in used.items() if RESTS < share < ALONE]
@@ -150,13 +137,3 @@ def _pin(group: int, cpus: set[int]) -> None:
             with contextlib.suppress(OSError):
                 for thread in os.listdir(f"/proc/{pid}/task"):
                     os.sched_setaffinity(int(thread), cpus)
-
-
-def _read_idle() -> dict[int, int]:
-    """Return how long each CPU has been idle, in ticks."""
-    lines = [line.split() for line in Path("/proc/stat").read_text().splitlines()]
-    return {
-        int(name[3:]): sum(map(int, fields[_IDLE]))
-        for name, *fields in lines
-        if name.startswith("cpu") and name != "cpu"
-    }

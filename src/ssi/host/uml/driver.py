@@ -14,8 +14,11 @@ from ssi.host.nodes.backtrace import Frame
 from ssi.host.nodes.choice import AUTO, UML
 from ssi.host.nodes.driver import Debuggee, Features, KernelBuild, Runner
 from ssi.host.processes import read_proc
+from ssi.host.replay.settings import ReplayError
+from ssi.host.replay.simulation import Simulation
 from ssi.host.uml import probes, runner
-from ssi.host.uml.cmdline import DISK_BASE
+from ssi.host.uml.cmdline import DISK_BASE, REPLAY
+from ssi.host.uml.replay import ReplayRunner
 
 STUB = "uml-userspace"
 """Name of the processes that run a node's programs for its kernel; they have no command line."""
@@ -57,6 +60,15 @@ class UmlDriver:
 
     def open_runner(self, cpus: int, find_program: Callable[[str], Path]) -> Runner:  # noqa: ARG002
         return runner.UmlRunner(cpus)
+
+    def check_replay(self, kernel: Path | None) -> None:
+        if kernel and kernel.is_file() and REPLAY.encode() + b"\0" not in kernel.read_bytes():
+            hint = "leave out --kernel and KERNEL"
+            raise ReplayError(f"the kernel {kernel} is too old for a replay", hint=hint)
+        probes.check_replay()
+
+    def open_replay_runner(self, simulation: Simulation) -> Runner:
+        return ReplayRunner(simulation)
 
     def is_stray(self, group: int, members: Collection[int], directory: Path) -> bool:
         if any(f"uml_dir={directory}/" in read_proc(pid, "cmdline") for pid in members):

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 from ssi.host.checks import Check, failed, passed
 from ssi.host.packages import Need
-from ssi.host.probes import find_executable_dir, try_ptrace, try_seccomp
+from ssi.host.probes import find_executable_dir, try_ptrace, try_replay, try_seccomp
+from ssi.host.replay.settings import ReplayError
 from ssi.host.syscalls import MFD_EXEC, memfd_create
 
 ALLOW = "allow {} in the container's seccomp profile or the unit's SystemCallFilter="
@@ -74,6 +75,24 @@ def examine_kernel(*, guarded: bool = False, cpus: int = 1) -> Iterator[Check]:
     yield check_ptrace(required=True) if guarded else _check_seccomp(cpus)
 
 
+def _examine_replay() -> Check:
+    if not (failure := try_replay()):
+        return passed("exact replay", Need.EXTRA, "the host can trap CPUID")
+    problem = (
+        f"this host cannot run a replay ({failure}), which needs seccomp, and must trap the "
+        "instruction CPUID to hide the processor's random numbers from programs"
+    )
+    remedy = "use a host that allows seccomp, and has the flag cpuid_fault in /proc/cpuinfo"
+    return failed("exact replay", Need.EXTRA, problem, remedy, required=False)
+
+
+def check_replay() -> None:
+    """Raise ReplayError unless this host can run kernels in virtual time."""
+    if (check := _examine_replay()).remedy:
+        raise ReplayError(check.found, hint=check.remedy)
+
+
 def examine_extras() -> Iterator[Check]:
-    """Check for ptrace, which `--guarded` needs."""
+    """Check for ptrace, which `--guarded` needs, and for the needs of a replay."""
     yield check_ptrace(required=False)
+    yield _examine_replay()

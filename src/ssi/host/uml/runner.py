@@ -9,27 +9,36 @@ import dataclasses
 import os
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from functools import partial
+from pathlib import Path
 from typing import IO
 
 from ssi.host.nodes.node import Attachments, VirtualNode, open_wires
 from ssi.host.nodes.specs import Boot, BootPlace, NodeSpec
 from ssi.host.probes import find_executable_dir
 from ssi.host.processes import ENVIRONMENT, ProcessGroup
+from ssi.host.replay.settings import NEVER, Replay
+from ssi.host.replay.slices import SliceState, make_state_file
 from ssi.host.uml.activity import read_activity
-from ssi.host.uml.cmdline import SharedFiles, boot_argv, node_argv
+from ssi.host.uml.cmdline import SharedFiles, boot_argv, node_argv, replay_argument
 from ssi.host.uml.cpus import Cpus
+from ssi.host.uml.descriptors import FixedDescriptors
 from ssi.host.uml.links import PlainLinks
 from ssi.host.uml.notify import Notification, NotifySocket
 from ssi.host.uml.pauses import Pauses
 from ssi.host.uml.probes import has_executable_memfd
 
 
-async def _start(argv: Sequence[str], fds: Sequence[int], log: IO[bytes]) -> ProcessGroup:
+def make_environment() -> dict[str, str]:
+    """Return a kernel's environment."""
     environment = dict(ENVIRONMENT)
     # UML would write its stub to /dev/shm, which is noexec in a container.
     if not has_executable_memfd() and (directory := find_executable_dir()):
         environment["TMPDIR"] = os.fspath(directory)
-    return await ProcessGroup.start(argv, pass_fds=fds, log=log, environment=environment)
+    return environment
+
+
+async def _start(argv: Sequence[str], fds: Sequence[int], log: IO[bytes]) -> ProcessGroup:
+    return await ProcessGroup.start(argv, pass_fds=fds, log=log, environment=make_environment())
 
 
 def _make_plain(spec: NodeSpec, links: PlainLinks) -> NodeSpec:
@@ -42,7 +51,8 @@ def _make_plain(spec: NodeSpec, links: PlainLinks) -> NodeSpec:
     )
 
 
-def _note_panic(node: VirtualNode, notification: Notification) -> None:
+def note_panic(node: VirtualNode, notification: Notification) -> None:
+    """Record the message of a node's kernel that has panicked or hung."""
     if notification.is_fatal:
         node.panic = notification.text
 
@@ -77,7 +87,7 @@ class UmlRunner:
             process = await _start(argv, inherited, log)
             theirs.close()  # only the kernel holds its ends from now on
             node = wires.connect(spec.node, process, partial(read_activity, process.group))
-            notify.on_notification = partial(_note_panic, node)
+            notify.on_notification = partial(note_panic, node)
             try:
                 with self._cpus.binding(
                     spec.node, process.group, *attachments.servers, count=spec.cpus
@@ -122,6 +132,24 @@ async def _wait_on_one_cpu(process: ProcessGroup) -> None:
             await asyncio.wait([watching])
 
 
+async def _start_replay(
+    boot: Boot, replay: Replay, place: BootPlace, notify: Path, log: IO[bytes]
+) -> ProcessGroup:
+    """Start a kernel whose virtual time passes without slices."""
+    with FixedDescriptors() as fixed:
+        state = make_state_file(SliceState(replay.epoch_ns, NEVER, replay.seed))
+        fixed.callback(os.close, state)
+        own = dataclasses.replace(
+            boot,
+            ramdisk=fixed.name(boot.ramdisk),
+            disks=[*map(fixed.name_disk, boot.disks)],
+            outputs=[*map(fixed.number, boot.outputs)],
+            extra=[*boot.extra, replay_argument(fixed.number(state))],
+        )
+        argv = boot_argv(own, fixed.name(place.directory), fixed.name(notify))
+        return await _start(fixed.wrap(argv, place.held), fixed.ours, log)
+
+
 async def run_once(boot: Boot, place: BootPlace, on_report: Callable[[str], None]) -> str:
     """Run a kernel until it exits; return the message of its panic, or an empty string."""
     directory, panics = place.directory, list[str]()
@@ -135,8 +163,11 @@ async def run_once(boot: Boot, place: BootPlace, on_report: Callable[[str], None
         disks = [links.name_disk(disk, str(number)) for number, disk in enumerate(boot.disks)]
         plain = dataclasses.replace(boot, ramdisk=links.name(boot.ramdisk, "ramdisk"), disks=disks)
         with place.log.open("wb") as log:
-            argv = boot_argv(plain, directory, notify.path)
-            process = await _start(argv, [*place.held, *boot.outputs], log)
+            if boot.replay:
+                process = await _start_replay(boot, boot.replay, place, notify.path, log)
+            else:
+                argv = boot_argv(plain, directory, notify.path)
+                process = await _start(argv, [*place.held, *boot.outputs], log)
         try:
             await _wait_on_one_cpu(process)
         finally:

@@ -9,7 +9,8 @@ import subprocess
 
 import pytest
 
-from ssi.host.uml.cpus import Cpus, find_crowded, find_free
+from ssi.host.cpuload import find_free
+from ssi.host.uml.cpus import Cpus, find_crowded
 
 
 def test_all_of_a_node_keeps_to_one() -> None:

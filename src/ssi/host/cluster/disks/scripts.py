@@ -23,6 +23,7 @@ from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.drivers import DEFAULT
 from ssi.host.nodes.choice import AUTO
 from ssi.host.nodes.specs import Boot, Disk
+from ssi.host.replay.settings import Replay
 
 FIRST, SECOND = "${SSI_DISK}a", "${SSI_DISK}c"
 """The devices of the disks in a script."""
@@ -52,6 +53,7 @@ def run_script(  # noqa: PLR0913
     log: Path | None = None,
     images: tuple[Path, Path] | None = None,
     deadline_s: float | None = None,
+    replay: Replay | None = None,
 ) -> int:
     """Run a script with one or two disks; return its status. `dry` drops the first disk's writes.
 
@@ -76,6 +78,7 @@ def run_script(  # noqa: PLR0913
             # Programs from the root file system may run, so guard the kernel if the cluster does.
             guarded=spec is not None and spec.guarded,
             accelerator=spec.accel if spec else AUTO,
+            replay=replay,
         )
         trouble = run_kernel(boot, log, held)
         said.seek(0)

@@ -17,6 +17,7 @@ from ssi.common.hostmessages import FileTail, NodeFaults
 from ssi.host.cluster.disks.scripts import FIRST, run_script
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.nodes.specs import Disk
+from ssi.host.replay.settings import Replay
 
 DEADLINE_S = 120
 PROGRAM = """\
@@ -34,6 +35,7 @@ def restore_tails(
     faults: NodeFaults,
     images: tuple[Path, Path],
     lock: int,
+    replay: Replay | None,
 ) -> None:
     """Change the disk of a dead node, in a kernel with these `images`; raises SsiError."""
     argv = "python3", "-IS", "-c", PROGRAM, "/sysroot", str(faults.tear_seed), faults.tear_tail
@@ -50,5 +52,6 @@ def restore_tails(
         log=log,
         images=images,
         deadline_s=DEADLINE_S,
+        replay=replay,
     ):
         raise SsiError(f"cannot tear the appends of node{node}: {errors.getvalue().strip()}")

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable, Mapping
 
 from ssi.common import hostmessages, wire
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.hostmessages import Dying, Fence, FenceRecorded, Heard, Hello, PhaseReached
 from ssi.common.tagged import Dispatcher, M
+from ssi.host.cluster.date import read_date
 from ssi.host.cluster.disks.space import describe_shortage
 from ssi.host.cluster.driver import read_driver
 from ssi.host.cluster.programlogs import mark_boot
@@ -114,7 +114,7 @@ class ControlChannels:
             return
         if not hello.restarted:
             if hello.date and not self._has_exact_date:
-                node.virtual.line.post(hostmessages.StepDate(time.time() - hello.date))
+                node.virtual.line.post(hostmessages.StepDate(read_date() - hello.date))
             self.on_boot(node)
         if self._state.spec.follows_logs:
             if not hello.restarted:

@@ -7,8 +7,6 @@ import asyncio
 import contextlib
 import os
 import socket
-import struct
-import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
@@ -29,6 +27,7 @@ from ssi.host.cluster.answers import (
     NodesCrashed,
     PublishedPorts,
 )
+from ssi.host.cluster.date import read_date
 from ssi.host.cluster.disks.space import describe_shortage
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.progress import BootProgress, Remark
@@ -52,6 +51,7 @@ from ssi.host.cluster.requests import (
 from ssi.host.cluster.supervisor import status
 from ssi.host.cluster.supervisor.decisions.machine import on_faults
 from ssi.host.cluster.supervisor.decisions.starting import StartCancelled, find_joiners
+from ssi.host.cluster.supervisor.modes import Mode
 from ssi.host.cluster.supervisor.owner import OwnerWatch
 from ssi.host.cluster.supervisor.pausing import USER
 from ssi.host.cluster.supervisor.publishing import Publishing
@@ -61,6 +61,7 @@ from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.cluster.supervisor.testbed import TestBedServer
 from ssi.host.net.faults import Faults, render_faults
 from ssi.host.net.published import CLUSTER, Published, select_published
+from ssi.host.processes import read_peer
 from ssi.monitor.access import HostFacts
 
 E = TypeVar("E", bound=SsiError)
@@ -72,6 +73,8 @@ LEAVE_S = 20.0
 POLL_S = 2.0
 STEPS = {"ring": "have booted", "locks": "have joined, and are mounting the root file system"}
 """The phases whose progress a large start reports."""
+IMMEDIATE = GetStatus.KIND, Facts.KIND, Disown.KIND, Discard.KIND
+"""The requests for which no node has to run."""
 
 
 class _Requester(Value):
@@ -89,17 +92,20 @@ class ControlServer:
     start fails. A lost node counts as unreported until a user at a terminal has been told.
     """
 
-    def __init__(self, supervisor: Supervisor, publishing: Publishing) -> None:
+    def __init__(self, supervisor: Supervisor, publishing: Publishing, mode: Mode) -> None:
+        self._mode = mode
         self._supervisor = supervisor
         self._state = supervisor.state
         self._kind = supervisor.spec.kind
         self._names = supervisor.spec.names
         self._publishing = publishing
-        self._started = time.time()
+        self._started = read_date()
         # `ssi start` may have died before sending its request.
         self._deadline = asyncio.get_running_loop().call_later(BEGIN_S, supervisor.finished.set)
         self._clients: dict[Line, _Requester] = {}
         """The clients that receive messages about the cluster."""
+        self._spared: set[Line] = set()
+        """The clients whose boots continue without them, because the cluster is kept."""
         self._unreported: dict[int, Loss] = {}
         """The losses that no user at a terminal has seen."""
         supervisor.on_lost = self._on_lost
@@ -135,10 +141,12 @@ class ControlServer:
     async def _serve_one(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         line = Line(reader, writer)
         try:
-            _check_peer(writer.get_extra_info("socket"))
+            pid = _check_peer(writer.get_extra_info("socket"))
             request = await line.receive()
             if request is not None:
-                await self.answer(line, request)
+                takes_time = wire.get_text(request, ControlRequest.TAG) not in IMMEDIATE
+                with self._mode.serving(pid, takes_time=takes_time):
+                    await self.answer(line, request)
         except SsiError as error:
             await line.send(wire.error_message(self._rename(error)))
         finally:
@@ -219,7 +227,7 @@ class ControlServer:
         preparing = asyncio.create_task(
             supervisor.hosts.prepare(wanted, partial(_send_notice, line))
         )
-        leaving = asyncio.create_task(line.receive())
+        leaving = asyncio.create_task(self._wait_for_disconnect(line))
         leaving.add_done_callback(lambda _: preparing.cancel())
         failed: list[int] | None = None
         supervisor.lines.watchers.append(report)
@@ -243,6 +251,11 @@ class ControlServer:
             cancelled=failed is None,
             notes=supervisor.hosts.notes,
         )
+
+    async def _wait_for_disconnect(self, line: Line) -> None:
+        await line.receive()
+        if line in self._spared:
+            await self._supervisor.finished.wait()
 
     async def _start(self, request: Start, line: Line) -> NodesBooted:
         started = False
@@ -281,6 +294,7 @@ class ControlServer:
 
     async def _disown(self, _: Disown, __: Line) -> ControlAnswer:
         self.owner.forget()
+        self._spared = {*self._clients}
         for live in self._supervisor.nodes.values():
             live.streams.spare()
         return ControlAnswer()
@@ -384,9 +398,9 @@ def _send_notice(line: Line, text: str) -> None:
     line.post(Remark(text))
 
 
-def _check_peer(peer: socket.socket) -> None:
-    """Refuse all users except ours and root, as the socket's directory does too."""
-    credentials = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
-    _, uid, _ = struct.unpack("3i", credentials)
+def _check_peer(peer: socket.socket) -> int:
+    """Return the client's PID. Refuse all users except ours and root, as the directory does too."""
+    pid, uid = read_peer(peer)
     if uid not in {0, os.getuid()}:
         raise SsiError("the cluster belongs to another user")
+    return pid

@@ -16,7 +16,6 @@ from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.hostmessages import FileTail, NodeFaults
 from ssi.common.mirrordisk import STORAGE_NODES
-from ssi.host.build import native
 from ssi.host.build.ext4 import make_ext4
 from ssi.host.build.virtiofsd import virtiofsd_argv
 from ssi.host.capacity import check_room
@@ -24,11 +23,12 @@ from ssi.host.cluster.disks.images import HeldImage
 from ssi.host.cluster.disks.tails import restore_tails
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor.background import attempt, keep_running
+from ssi.host.cluster.supervisor.modes import Mode
 from ssi.host.cluster.supervisor.roots import RootAccess, choose_root
 from ssi.host.disk import PRIVATE, make_blank
 from ssi.host.net.published import select_published
 from ssi.host.net.switch import Switch
-from ssi.host.net.uplink import NoUplink, uplink_of_node, uplinked
+from ssi.host.net.uplink import NoUplink, uplink_of_node
 from ssi.host.nodes.backtrace import log_backtrace
 from ssi.host.nodes.node import Attachments, VirtualNode
 from ssi.host.nodes.specs import Disk, NodeSpec
@@ -50,11 +50,12 @@ class Hosts:
     """The hosts of one cluster. A node stays on its host until the user chooses another."""
 
     def __init__(
-        self, spec: ClusterSpec, switch: Switch, group: asyncio.TaskGroup, root: int
+        self, spec: ClusterSpec, mode: Mode, switch: Switch, group: asyncio.TaskGroup, root: int
     ) -> None:
         """`root` is the descriptor with the root disk's lock, which each kernel inherits."""
         self._spec = spec
         self._place = ClusterPlace(spec.id)
+        self._mode = mode
         self._switch = switch
         self._group = group
         self._root_lock = root
@@ -65,7 +66,7 @@ class Hosts:
         """Notes on missing features, for the user who starts the cluster."""
         self._driver = spec.choose_driver()
         cpus = max((role.cpus or spec.cpus for role in spec.roles), default=spec.cpus)
-        self._runner = self._driver.open_runner(cpus, native.program)
+        self._runner = mode.open_runner(cpus)
         self._lock_file = None if spec.kind.has_interconnect else memfd_create("locks")
         """Takes the place of the DLM for the locks on files in volumes."""
         self.read_clock = self._runner.read_clock
@@ -116,8 +117,9 @@ class Hosts:
     async def restore_tails(self, node: int, tails: Sequence[FileTail], faults: NodeFaults) -> None:
         """Give the disk of a node that has crashed the remains of its unsynced appends."""
         images = self._kernel.find(), self._ramdisk.find()
+        chance = self._mode.fix_chance(f"tails of node{node}")
         await asyncio.to_thread(
-            restore_tails, self._place, node, tails, faults, images, self._root_lock
+            restore_tails, self._place, node, tails, faults, images, self._root_lock, chance
         )
 
     @contextlib.contextmanager
@@ -214,7 +216,8 @@ class Hosts:
         published = select_published(self._spec.publish, node)
         async with contextlib.AsyncExitStack() as stack:
             try:
-                await stack.enter_async_context(uplinked(self._switch, uplink, published))
+                running = self._mode.run_uplink(self._switch, uplink, published)
+                await stack.enter_async_context(running)
             except NoUplink as error:
                 if published:
                     raise
@@ -229,7 +232,8 @@ class Hosts:
         place.swap(node).chmod(PRIVATE)
         data = place.data(node) if cluster.data_mib else None
         if data and not data.exists():
-            await asyncio.to_thread(make_ext4, data, cluster.data_mib << 20)
+            chance = self._mode.fix_chance(f"disk of node{node}")
+            await asyncio.to_thread(make_ext4, data, cluster.data_mib << 20, chance)
         root = self._find_root(node)
         serving_mib = SERVING_MIB * sum(name != MAIN for name in self._names.values())
         async with contextlib.AsyncExitStack() as stack:
@@ -260,6 +264,7 @@ class Hosts:
                 console_log=place.console_log(node),
                 driver_log=place.driver_log(node),
                 servers=servers.keys(),
+                name=cluster.names.name(node),
             )
             async with self._runner.run_node(spec, attachments) as virtual:
                 with place.groups.open("a") as groups:

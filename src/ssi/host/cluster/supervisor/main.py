@@ -13,15 +13,16 @@ from functools import partial
 from ssi.common.hostmessages import Director, Log, ProgramLog
 from ssi.common.logline import HOST, LineFormatter
 from ssi.host.capacity import raise_file_limit
+from ssi.host.cluster.date import read_date
 from ssi.host.cluster.disks.space import watch_disk_space
 from ssi.host.cluster.history import append_log
-from ssi.host.cluster.key import read_key
 from ssi.host.cluster.programlogs import append_lines
 from ssi.host.cluster.spec import ABANDONED, ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor.background import keep_running
 from ssi.host.cluster.supervisor.control import ControlServer
 from ssi.host.cluster.supervisor.hosts import Hosts
 from ssi.host.cluster.supervisor.livenode import LiveNode
+from ssi.host.cluster.supervisor.modes import Mode, choose_mode
 from ssi.host.cluster.supervisor.publishing import Publishing
 from ssi.host.cluster.supervisor.supervisor import Supervisor
 from ssi.host.net.switch import PortKind, Switch
@@ -44,16 +45,21 @@ async def _watch_switch(switch: Switch, nodes: Container[int]) -> None:
             logger.warning("node%d has lost its uplink: the uplink process has exited", port.node)
 
 
-async def _run(place: ClusterPlace, ready: int, root: int) -> int:
-    spec = ClusterSpec.from_json(place.spec.read_text())
-    async with Switch.running() as switch, asyncio.TaskGroup() as group:
-        key = read_key(place)
+def _set_date(record: logging.LogRecord) -> bool:
+    record.created = read_date()
+    return True
+
+
+async def _run(spec: ClusterSpec, mode: Mode, ready: int, root: int) -> int:
+    place = ClusterPlace(spec.id)
+    async with mode.run_switch() as switch, asyncio.TaskGroup() as group:
+        key = mode.read_key()
         if not spec.kind.has_interconnect:
             await switch.use_only_test_network()
         if spec.captures:
             await switch.capture(place.captures)
-        hosts = Hosts(spec, switch, group, root)
-        publishing = Publishing(switch, spec.addresses, group)
+        hosts = Hosts(spec, mode, switch, group, root)
+        publishing = Publishing(switch, spec.addresses, group, has_uplinks=mode.has_uplinks)
         supervisor = Supervisor(spec, key, hosts, switch, group)
         supervisor.lines.chores.on(Log, partial(_log, place))
         supervisor.lines.chores.on(
@@ -62,7 +68,7 @@ async def _run(place: ClusterPlace, ready: int, root: int) -> int:
         supervisor.lines.chores.on(
             Director, lambda said, node: publishing.direct(node.number, said)
         )
-        control = ControlServer(supervisor, publishing)
+        control = ControlServer(supervisor, publishing, mode)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, supervisor.finished.set)
         watch_space = partial(watch_disk_space, place.state, control.notify)
         watching = [
@@ -85,11 +91,15 @@ def main(place: ClusterPlace, ready: int, root: int) -> int:
     """
     log = logging.FileHandler(place.supervisor_log)
     log.setFormatter(LineFormatter(HOST, "supervisor"))
+    log.addFilter(_set_date)
     logging.basicConfig(handlers=[log], level=logging.INFO)
     become_subreaper()
     raise_file_limit()
     try:
-        return asyncio.run(_run(place, ready, root))
+        spec = ClusterSpec.from_json(place.spec.read_text())
+        mode = choose_mode(spec)
+        with asyncio.Runner(loop_factory=mode.make_loop) as runner:
+            return runner.run(_run(spec, mode, ready, root))
     except Exception:
         logger.exception("the supervisor is exiting after an error")
         return 1

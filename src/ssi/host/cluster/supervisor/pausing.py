@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Mapping
 
 from ssi.common.errors import Busy, SsiError
 from ssi.common.hostmessages import Resumed
+from ssi.host.cluster.date import read_date
 from ssi.host.cluster.supervisor.decisions.machine import Apply, on_pausers
 from ssi.host.cluster.supervisor.decisions.state import State
 from ssi.host.cluster.supervisor.hosts import Hosts
@@ -55,7 +55,7 @@ class Pausing:
             is_first = not self._holders
             self._apply(on_pausers, self._holders | {holder})
             if is_first:
-                self._since_s = time.time()
+                self._since_s = read_date()
                 local = (one for one in self._nodes.values() if one.host == MAIN)
                 kernels = [one.virtual.process.group for one in local if one.number != spared]
                 try:
@@ -72,7 +72,7 @@ class Pausing:
             self._apply(on_pausers, self._holders - {holder})
 
     async def _resume(self) -> None:
-        message = Resumed(max(0.0, time.time() - self._since_s))
+        message = Resumed(max(0.0, read_date() - self._since_s))
         for node in self._nodes.values():
             node.virtual.line.post(message)
         await self._hosts.resume()

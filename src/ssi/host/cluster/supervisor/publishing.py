@@ -32,8 +32,16 @@ class Publishing:
     An uplink's ports are fixed at its start, and its connections close when it exits.
     """
 
-    def __init__(self, switch: Switch, initial: Sequence[str], group: asyncio.TaskGroup) -> None:
+    def __init__(
+        self,
+        switch: Switch,
+        initial: Sequence[str],
+        group: asyncio.TaskGroup,
+        *,
+        has_uplinks: bool = True,
+    ) -> None:
         """`initial` are the cluster's initial addresses, the targets of published ports."""
+        self._has_uplinks = has_uplinks
         self._switch = switch
         self._initial = initial
         self._group = group
@@ -64,7 +72,7 @@ class Publishing:
 
     async def serve(self, others: Collection[str]) -> None:
         """Give the addresses `others` uplinks, besides the initial addresses."""
-        wanted = [*self._initial, *others]
+        wanted = [*self._initial, *others] if self._has_uplinks else []
         async with self._changing:
             for number, address in [*self._addresses.items()]:
                 if address not in wanted:
@@ -77,6 +85,8 @@ class Publishing:
 
     async def add(self, ports: Sequence[Published]) -> None:
         """Forward `ports` to the cluster's address; on failure, forward none of them."""
+        if ports and not self._has_uplinks:
+            raise SsiError("a replay cannot publish ports, because it has no uplink")
         async with self._changing:
             added: list[int] = []
             try:

@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import time
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Concatenate, ParamSpec
@@ -15,6 +14,7 @@ from ssi.common import totem
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.hostmessages import Fenced
+from ssi.host.cluster.date import read_date
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor.channels import ControlChannels
@@ -171,7 +171,7 @@ class Supervisor:
             case effects.KeepApart(nodes):
                 self._group.create_task(self._keep_apart(nodes))
             case effects.ReportLoss(node, why):
-                self.losses[node] = Loss(node, time.time(), why)
+                self.losses[node] = Loss(node, read_date(), why)
                 logger.warning("%s", self.losses[node])
                 self.on_lost(self.losses[node])
             case effects.WriteLog(text, level):

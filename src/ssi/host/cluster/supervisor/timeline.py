@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import collections
 import itertools
-import time
 from collections.abc import Sequence
 
 from ssi.common.events import Event, EventKind
+from ssi.host.cluster.date import read_date
 from ssi.host.cluster.supervisor.livenode import LiveNode
 from ssi.host.cluster.supervisor.supervisor import Supervisor
 
@@ -32,7 +32,7 @@ class HostTimeline:
         """Record an event of a node; one of the network (0) is attributed to the lowest node."""
         node = node or min(self._supervisor.nodes, default=1)
         text = self._supervisor.spec.names.rename(text)[:MAX_TEXT]
-        self.events.append(Event(next(self._numbers), time.time(), 0, kind, node, text))
+        self.events.append(Event(next(self._numbers), read_date(), 0, kind, node, text))
         self._supervisor.changes.notify()
 
     def add_faults(self, node: int, old: Sequence[str], new: Sequence[str]) -> None:

@@ -1,0 +1,33 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The settings of a replay. Every command loads this module."""
+
+from __future__ import annotations
+
+import zlib
+
+from ssi.common.errors import SsiError
+from ssi.common.wire import Value
+
+SECOND = 10**9
+"""Virtual time is counted in nanoseconds since 1970."""
+NEVER = 2**63 - 1
+
+
+class ReplayError(SsiError):
+    """A replay cannot do something deterministically, or cannot continue."""
+
+
+class Replay(Value):
+    """What decides a run in virtual time, besides the images and the test."""
+
+    seed: int
+    epoch_ns: int = 0
+    """The date at which the run begins."""
+    images: str = ""
+    """A digest that changes with the kernel, the ramdisk and the root images."""
+    trace: str = ""
+    """The file that gets a line for each event, if any."""
+
+    def derive(self, purpose: str) -> int:
+        """Return a seed of 64 bits that serves only this purpose."""
+        return (self.seed * 0x9E3779B97F4A7C15 + zlib.crc32(purpose.encode())) % 2**64
