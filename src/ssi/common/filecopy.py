@@ -49,8 +49,10 @@ def name_copy(path: str, start: str) -> str:
 class Copy:
     """One copy operation, which reports each file that fails and copies the rest."""
 
-    def __init__(self, name: str, errors: IO[str] | None = None) -> None:
+    def __init__(self, name: str, errors: IO[str] | None = None, date_ns: int = 0) -> None:
+        """With `date_ns`, all files are sent with these times, and without their owners."""
         self._name = name
+        self._date_ns = date_ns
         self._errors = errors or sys.stderr
         self.failed = False
 
@@ -95,7 +97,11 @@ class Copy:
             return
         archive.inodes = {}  # type: ignore[attr-defined]  # a second name is a second file
         member = archive.gettarinfo(path, name)
-        member.pax_headers = {TIMES: f"{status.st_atime_ns} {status.st_mtime_ns}"}
+        times = self._date_ns or status.st_atime_ns, self._date_ns or status.st_mtime_ns
+        member.pax_headers = {TIMES: f"{times[0]} {times[1]}"}
+        if self._date_ns:
+            member.mtime = member.uid = member.gid = 0
+            member.uname = member.gname = ""
         if member.isreg():
             self._send_file(archive, path, member)
             return

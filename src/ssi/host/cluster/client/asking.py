@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Self, TextIO
 from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut
 from ssi.common.wire import Message
-from ssi.host.cluster.connection import open_control
+from ssi.host.cluster.client.clock import find_clock
 from ssi.host.cluster.progress import BootProgress, Remark
 from ssi.host.cluster.spec import ClusterPlace
 
@@ -48,7 +48,7 @@ class SupervisorEnded(NodeLost):
 def reach(place: ClusterPlace, timeout_s: float | None = None) -> socket.socket:
     """Return a connection to the cluster's supervisor, or raise SsiError."""
     try:
-        return open_control(place.control, timeout_s)
+        return find_clock(place.control).connect(place.control, timeout_s)
     except OSError as error:
         raise SsiError(
             f"cluster {place.id} has no supervisor ({error.strerror})",
@@ -59,7 +59,7 @@ def reach(place: ClusterPlace, timeout_s: float | None = None) -> socket.socket:
 def reach_running(control: Path) -> socket.socket:
     """Return a connection to the supervisor, or raise NodeLost."""
     try:
-        return open_control(control)
+        return find_clock(control).connect(control)
     except OSError as error:
         raise NodeLost(f"the cluster is not running ({error.strerror})") from error
 

@@ -6,9 +6,11 @@ A caller that does not own the process gives a stream for `remarks`; see remote.
 
 from __future__ import annotations
 
+import contextlib
 import os
+import tempfile
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, TextIO
 
@@ -17,6 +19,7 @@ from ssi.common.errors import NodeLost
 from ssi.common.filecopy import Copy, CopyError
 from ssi.common.tools import OWN_PATH
 from ssi.host.cluster.client.asking import ask
+from ssi.host.cluster.client.clock import find_clock
 from ssi.host.cluster.client.remote import Manner, run_command
 from ssi.host.cluster.requests import GetStatus
 from ssi.host.cluster.spec import ClusterPlace
@@ -136,6 +139,38 @@ def _run_local(work: Work, copy: Copy, fd: int, mode: str) -> None:
         copy.fail(error)
 
 
+@contextlib.contextmanager
+def _piping(work: Work, copy: Copy, *, inward: bool, owns_process: bool) -> Iterator[int]:
+    """Run this host's end in a thread; yields the pipe's end for the node's command."""
+    theirs, ours = os.pipe() if inward else os.pipe()[::-1]
+    arguments = work, copy, ours, "wb" if inward else "rb"
+    local = threading.Thread(target=_run_local, args=arguments, daemon=True)
+    local.start()
+    try:
+        yield theirs
+    finally:
+        os.close(theirs)
+        try:
+            local.join()
+        except KeyboardInterrupt:
+            if not owns_process:
+                raise
+            copy.failed = True
+
+
+@contextlib.contextmanager
+def _spooling(work: Work, copy: Copy, *, inward: bool) -> Iterator[int]:
+    """Like `_piping`, but through a file, so that the speed of this end does not matter."""
+    with tempfile.TemporaryFile(buffering=0) as file:
+        if inward:
+            _run_local(work, copy, os.dup(file.fileno()), "wb")
+            file.seek(0)
+        yield file.fileno()
+        if not inward:
+            file.seek(0)
+            _run_local(work, copy, os.dup(file.fileno()), "rb")
+
+
 def _copy(  # noqa: PLR0913
     place: ClusterPlace,
     node: int,
@@ -147,33 +182,22 @@ def _copy(  # noqa: PLR0913
     is_up: bool = True,
     timeout_s: float | None = None,
 ) -> int:
-    """Run both ends of a copy, with a pipe between them."""
-    if inward:
-        theirs, ours = os.pipe()
-        mode, manner = "wb", Manner(streams=(theirs, 1, 2), remarks=remarks)
+    """Run both ends of a copy."""
+    if (clock := find_clock(place.control)).is_virtual:
+        # The times and owners of the host's files would change the run.
+        copy = Copy(NAME, remarks, clock.read_date_us() * 1000)
+        carrying = _spooling(work, copy, inward=inward)
     else:
-        ours, theirs = os.pipe()
-        mode, manner = (
-            "rb",
-            Manner(input=False, streams=(0, theirs, 2), remarks=remarks, timeout_s=timeout_s),
-        )
-    copy = Copy(NAME, remarks)
-    local = threading.Thread(target=_run_local, args=(work, copy, ours, mode), daemon=True)
-    local.start()
-    try:
+        copy = Copy(NAME, remarks)
+        carrying = _piping(work, copy, inward=inward, owns_process=not remarks)
+    with carrying as theirs:
         if is_up:
+            streams = (theirs, 1, 2) if inward else (0, theirs, 2)
+            manner = Manner(input=inward, streams=streams, remarks=remarks, timeout_s=timeout_s)
             status = run_command(place, node, argv, manner)
         else:
             from ssi.host.cluster.disks import reading  # noqa: PLC0415 - loads asyncio
 
             run = reading.run_beside_cluster if place.runtime.is_dir() else reading.run_in_stopped
             status = run(place, node, argv, theirs, remarks)
-    finally:
-        os.close(theirs)
-        try:
-            local.join()
-        except KeyboardInterrupt:
-            if remarks:
-                raise
-            copy.failed = True
     return status or int(copy.failed)

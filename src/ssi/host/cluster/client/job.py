@@ -9,18 +9,17 @@ import shlex
 import signal
 import socket
 import subprocess
-import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from ssi.common import packets
 from ssi.common.addresses import node_name
 from ssi.common.errors import NodeLost, SsiError
-from ssi.common.logline import now_us
 from ssi.common.names import NodeNames
 from ssi.common.packets import Kind
 from ssi.common.tools import BIN
 from ssi.host.cluster.client.asking import reach_running
+from ssi.host.cluster.client.clock import find_clock
 from ssi.host.cluster.client.execution import CommandEnd, Execution, encode_exec
 
 TAIL_LINES = 30
@@ -79,10 +78,11 @@ class Job:
         self.error: SsiError | None = None
         """The error, such as NodeLost, if the command has no exit status of its own."""
         self._names = names
-        self._times_us: tuple[int, int | None] = now_us(), None
+        self._clock = find_clock(control)
+        self._times_us: tuple[int, int | None] = self._clock.read_date_us(), None
         self._outputs = {Kind.STDOUT: bytearray(), Kind.STDERR: bytearray()}
         self._execution = Execution(self._send)
-        self._changed = threading.Condition()
+        self._changed = self._clock.make_condition()
         if not args or any("\0" in word for word in (*prefix, *args)):
             raise ValueError("the command is empty, or contains a null character")
         request = encode_exec(
@@ -90,7 +90,7 @@ class Job:
         )
         self._connection = reach_running(control)
         self._send(request)
-        threading.Thread(target=self._follow, daemon=True).start()
+        self._clock.start(self._follow)
 
     def __str__(self) -> str:
         return f"{self._names.name(self.node)}: {shlex.join(self.args):.200}"
@@ -197,7 +197,7 @@ class Job:
             self._connection.close()
             if why:
                 self._outputs[Kind.STDERR] += f"ssi: {why}\n".encode(errors="replace")
-            self._times_us = self._times_us[0], now_us()
+            self._times_us = self._times_us[0], self._clock.read_date_us()
             self.returncode = status
             self._changed.notify_all()
 

@@ -21,9 +21,11 @@ from ssi.common.logfile import older, read_tail
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Value
 from ssi.host.build.installer import Installation, has_software, install
+from ssi.host.cluster.answers import NodesBooted
 from ssi.host.cluster.client.asking import ask
 from ssi.host.cluster.client.leftovers import GUARD
 from ssi.host.cluster.client.stopping import END_S
+from ssi.host.cluster.client.virtualclock import VirtualClock
 from ssi.host.cluster.disks.borrowed import borrow_root, copy_root, find_changes, own_stopped_roots
 from ssi.host.cluster.disks.changes import make_changes
 from ssi.host.cluster.disks.mirror import split_root
@@ -281,6 +283,16 @@ def _saving_logs(place: ClusterPlace) -> Iterator[None]:
         raise
 
 
+def _boot_nodes(place: ClusterPlace, request: StartRequest, remarks: TextIO | None) -> NodesBooted:
+    """Send the start request. From now on, this process lets the time of a replay pass."""
+    with _saving_logs(place), contextlib.ExitStack() as undo:
+        if replay := request.spec.replay:
+            undo.callback(VirtualClock(place, replay).close)
+        answer = ask(place, Start(list(request.nodes), request.hosts), remarks)
+        undo.pop_all()
+    return answer
+
+
 @contextlib.contextmanager
 def _uninterrupted() -> Iterator[None]:
     """Defer Ctrl-C until the block ends. A signal mask would let another thread take the signal."""
@@ -372,7 +384,6 @@ def launch_cluster(
         guard = _run_supervisor(place, lock, root)
         # The supervisor may not have received the request yet.
         undo.callback(_end_guard, guard)
-        with _saving_logs(place):
-            answer = ask(place, Start(list(request.nodes), request.hosts), remarks)
+        answer = _boot_nodes(place, request, remarks)
         undo.pop_all()
     return place, answer.nodes, [*notes, *answer.notes]

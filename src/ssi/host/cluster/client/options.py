@@ -17,6 +17,7 @@ from ssi.host.cluster.kinds import STANDALONE_DATA, ClusterKind, choose_kind
 from ssi.host.cluster.spec import FIRST_ID, parse_cluster
 from ssi.host.nodes.choice import NAMES
 from ssi.host.project import NAME, Overrides
+from ssi.host.replay.settings import Replay
 
 SWAP_MB = 64
 MEMORY_MB = 160
@@ -60,6 +61,7 @@ class StartOptions(Value):
     overrides: Overrides | None = None
     follows_logs: bool = False
     captures: bool = False
+    replay: Replay | None = None
 
     @property
     def kind(self) -> ClusterKind:

@@ -9,7 +9,6 @@ import select
 import signal
 import socket
 import sys
-import time
 from collections import deque
 from collections.abc import Iterator
 from types import FrameType
@@ -20,6 +19,7 @@ from ssi.common.errors import SsiError, TimedOut
 from ssi.common.packets import Kind
 from ssi.common.wire import Value
 from ssi.host.cluster.client.asking import reach
+from ssi.host.cluster.client.clock import Clock, find_clock
 from ssi.host.cluster.client.execution import CommandEnd, Execution, encode_exec
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.terminal import raw_terminal
@@ -112,7 +112,8 @@ def _write_all(fd: int, data: bytes) -> None:
 class _CommandSession:
     """Connects one execution with this process's descriptors, signals and terminal."""
 
-    def __init__(self, connection: socket.socket, manner: Manner) -> None:
+    def __init__(self, connection: socket.socket, clock: Clock, manner: Manner) -> None:
+        self._clock = clock
         self._connection = connection
         self._manner = manner
         self._remarks = manner.remarks or sys.stderr
@@ -178,24 +179,23 @@ class _CommandSession:
             self._flush()
             if not manner.input:
                 self._execution.write(b"", close=True)
-            until = None if manner.timeout_s is None else time.monotonic() + manner.timeout_s
+            until = None if manner.timeout_s is None else self._clock.read() + manner.timeout_s
             while (ending := self._execution.ending) is None:
                 self._step(until)
         self._input.give_back(ending.taken)
         return ending
 
     def _step(self, until: float | None) -> None:
-        waited = select.poll()
-        waited.register(self._connection, select.POLLIN)
+        waited = [self._connection.fileno()]
         if self._execution.wants_input and self._input.wanted:
-            waited.register(self._manner.streams[0], select.POLLIN)
+            waited.append(self._manner.streams[0])
         wait_s = BACKGROUND_S if self._input.waits_for_terminal else None
         if until is not None:
-            left_s = until - time.monotonic()
+            left_s = until - self._clock.read()
             if left_s <= 0:
                 raise TimeoutError
             wait_s = left_s if wait_s is None else min(wait_s, left_s)
-        ready = {fd for fd, _ in waited.poll(None if wait_s is None else wait_s * 1000 + 1)}
+        ready = self._clock.wait_readable(waited, wait_s)
         if self._connection.fileno() in ready:
             self._receive()
         if self._manner.streams[0] in ready and self._execution.ending is None:
@@ -244,7 +244,7 @@ def run_command(place: ClusterPlace, node: int, argv: list[str], manner: Manner)
     shown = raw_terminal() if manner.terminal else contextlib.nullcontext()
     try:
         with reach(place) as connection, shown:
-            ending = _CommandSession(connection, manner).run(node, argv)
+            ending = _CommandSession(connection, find_clock(place.control), manner).run(node, argv)
     except TimeoutError as error:
         raise TimedOut(
             f"node{node}: the command ran for more than {manner.timeout_s:g} s"

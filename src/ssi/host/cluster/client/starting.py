@@ -25,7 +25,7 @@ from ssi.host.build.plan import ensure, explain_stale
 from ssi.host.build.root import describe_origin
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.checks import require
-from ssi.host.cluster.client import windows
+from ssi.host.cluster.client import replaying, windows
 from ssi.host.cluster.client.dependencies import (
     Dependencies,
     list_changed,
@@ -265,11 +265,15 @@ def start_cluster(
             f"using {project.file}" + "".join(f"; mounting {one}" for one in options.volume)
         )
     plan = plan_start(settings, config, reporter, is_for_test=is_for_test)
+    if options.replay:
+        replaying.check_plan(plan, options.publish)
     request = _request(plan, settings, config, reporter)
     windows.check(options.console)
     check_images(request)
     borrows = _may_borrow(request.spec, is_for_test=is_for_test)
     request = _prepare(dataclasses.replace(request, borrows=borrows), settings, reporter)
+    if options.replay:
+        request = replaying.add_replay(request, options.replay)
     explicit_root = find_given_root(settings.list_images()[0], config) is not None
     place, nodes, notes = launch_cluster(
         request, explicit_root=explicit_root, remarks=reporter.remarks
