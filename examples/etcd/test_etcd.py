@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Checks that Debian's etcd stays linearizable under faults.
 
-In a clone, run `make setup ALSO=test` and then `.venv/bin/pytest -s examples/etcd`.
+In a clone, run `make setup ALSO=test` and then `.venv/bin/pytest -s examples/etcd`. With
+`--ssi-replay`, the same tests run in virtual time, and a seed repeats a run exactly.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ def cluster(ssi_cluster: Cluster) -> Cluster:
 
 
 def test_a_rolling_restart_with_a_changed_configuration(cluster: Cluster) -> None:
-    clients = Clients(cluster.nodes)
+    clients = Clients(cluster)
     with clients.working():
         for node in cluster.nodes:
             setting = "ETCD_LISTEN_METRICS_URLS=http://localhost:2381\n"
@@ -42,7 +43,7 @@ def test_a_rolling_restart_with_a_changed_configuration(cluster: Cluster) -> Non
 
 
 def test_random_faults(cluster: Cluster) -> None:
-    clients = Clients(cluster.nodes)
+    clients = Clients(cluster)
     with clients.working(), cluster.random_faults() as schedule:
         schedule.wait(11)  # each kind once
     print(f"seed {schedule.seed}: {len(clients.history)} operations under {schedule.faults}")
@@ -51,7 +52,7 @@ def test_random_faults(cluster: Cluster) -> None:
 
 def test_a_failing_disk_and_a_power_failure(cluster: Cluster) -> None:
     a, b, c = cluster.nodes
-    clients = Clients(cluster.nodes)
+    clients = Clients(cluster)
     with clients.working():
         pid = c.run("pgrep", "-x", "etcd").stdout.strip()
         with c.failing_disk():
@@ -64,7 +65,7 @@ def test_a_failing_disk_and_a_power_failure(cluster: Cluster) -> None:
 
 def test_the_same_check_catches_stale_reads(cluster: Cluster) -> None:
     a, b, c = cluster.nodes
-    clients = Clients(cluster.nodes, serializable=True)
+    clients = Clients(cluster, serializable=True)
     with clients.working(), cluster.partition([a], [b, c]):
         clients.wait_served(b, c)
         clients.wait_served(a, writes=False)

@@ -24,6 +24,7 @@ READERS = {
     "monitor/access.py": "receives the flag",
     "monitor/listing.py": "shows the kind",
     "testing/cluster.py": "parses the argument, and shows the kind",
+    "testing/settings.py": "chooses the kind for the arguments",
     "node/main.py": "chooses the daemon",
     "node/userland/rootfs.py": "chooses the root file system",
 }

@@ -7,13 +7,16 @@ import contextlib
 import dataclasses
 import io
 import os
+import random
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Self
+from typing import TYPE_CHECKING, Any, ClassVar, ParamSpec, Self, TypeVar
 
 from ssi.common.errors import NodeLost, SsiError, TimedOut, UsageError
 from ssi.common.names import NodeNames
@@ -21,7 +24,6 @@ from ssi.common.nodes import parse_node
 from ssi.host.cluster.client.adding import add_nodes
 from ssi.host.cluster.client.asking import Conversation, reach_running
 from ssi.host.cluster.client.job import Job, render_tail
-from ssi.host.cluster.kinds import choose_kind
 from ssi.host.cluster.requests import A, Answered, CollectLogs, GetStatus, Remove
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.host.paths import TOP, name_directories, using_directories
@@ -32,13 +34,19 @@ from ssi.testing.errors import check_status, failing_as
 from ssi.testing.history import History
 from ssi.testing.injector import Injector
 from ssi.testing.node import Node
+from ssi.testing.runs import Plan
 from ssi.testing.schedule import Schedule
 from ssi.testing.services import wait_started
+from ssi.testing.tasks import Task
+from ssi.testing.timing import choose_timing
 
 if TYPE_CHECKING:
     from ssi.host.cluster.client.forwarding import Target
 
-DATA = "1G"
+NOT_RUNNING = "the cluster runs only inside its `with` block"
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 def _number(node: Node | int) -> int:
@@ -79,6 +87,8 @@ class Cluster:
     _find_file: ClassVar[Callable[[], Path | None]] = lambda: None
     """Returns the ssi.toml of the test that pytest is running."""
     _captures: ClassVar[bool] = False
+    _plan: ClassVar[Plan | None] = None
+    """What pytest asks of the replays of the test that it is running."""
 
     def __init__(  # noqa: PLR0913
         self,
@@ -93,6 +103,8 @@ class Cluster:
         file: str | os.PathLike[str] | None = None,
         wait: bool | None = None,
         options: Sequence[str] = (),
+        replay: bool = False,
+        seed: int | None = None,
         **settings: object,
     ) -> None:
         """Each key of ssi.toml is an argument, which overrides the setting in `file`.
@@ -107,15 +119,22 @@ class Cluster:
         The start waits for the nodes' services. With `wait=True` it also fails if a service has
         failed, and with `wait=False` it does not wait. `options` is a list of any further arguments
         for `ssi start`.
+
+        With `replay=True`, the cluster runs in virtual time, and `seed` decides the whole run. The
+        default seed is the environment variable SSI_SEED, or else a random number.
         """
         __tracebackhide__ = True
         # Import late, because every run of pytest loads this file.
         from ssi.host.cluster.client.options import StartOptions  # noqa: PLC0415
-        from ssi.host.project import NAME, read_project  # noqa: PLC0415
-        from ssi.testing.settings import make_overrides  # noqa: PLC0415
+        from ssi.testing.settings import choose_data, make_overrides  # noqa: PLC0415
 
         if not isinstance(separate, bool | None):
             refuse("separate", "True or False", separate)
+        self._timing = choose_timing(replay, seed, Cluster._plan)
+        self.seed = self._timing.seed
+        """The seed of `random`, of `random_faults` and, in a replay, of everything else."""
+        self.random = random.Random(self.seed)
+        """A generator of random numbers for the test, which the seed repeats."""
         self._words = [*map(os.fspath, check_list("options", options))]
         mounted = [*map(str, check_list("volumes", volumes))]
         if driver and settings.get("accel"):  # they are checked together
@@ -123,15 +142,10 @@ class Cluster:
         overrides = make_overrides(settings, mounted, Path(find_caller()[0]))
         if file is None and "--no-file" not in self._words:
             file = Cluster._find_file()
-        if data is None:
-            project = Path(file or NAME)
-            given = read_project(project if project.exists() else None, overrides).options
-            kind = choose_kind(separate=given.get("separate") if separate is None else separate)
-            data = None if "data" in given or kind.choose_data(None) else DATA
         self._options = StartOptions(
             nodes=_spell_amount(nodes),
             memory=_spell_amount(memory),
-            data=_spell_amount(data),
+            data=choose_data(file, overrides, separate=separate) if data is None else str(data),
             file=None if file is None else Path(file),
             volume=mounted,
             publish=[*map(str, check_list("ports", ports))],
@@ -141,6 +155,7 @@ class Cluster:
             overrides=overrides,
             follows_logs=True,
             captures=Cluster._captures,
+            replay=self._timing.replay,
         )
         self._waits = wait
         self.number = 0
@@ -151,8 +166,8 @@ class Cluster:
         """The jobs that `Node.spawn` has started."""
         self._kind = self._options.kind
         self._names = NodeNames()
-        self._history = History()
-        self._faults = Injector(self, self._history)
+        self._faults = Injector(self, self._timing)
+        self._tasks: list[Task[Any]] = []
         self._has_boot_failed = False
         self._forwarded: dict[Target, int] = {}
         self._closing = contextlib.ExitStack()
@@ -164,6 +179,10 @@ class Cluster:
     def is_separate(self) -> bool:
         """Whether the nodes are standalone nodes."""
         return self._kind.separate
+
+    @property
+    def _history(self) -> History:
+        return self._faults.history
 
     @contextlib.contextmanager
     def _calling(self, verb: str) -> Iterator[io.StringIO]:
@@ -179,11 +198,14 @@ class Cluster:
         if self.number:
             raise RuntimeError("a Cluster can be started only once")
         self._directories = name_directories()
+        began_s = time.monotonic()
         self.number, numbers = self._start()
         self.nodes = [self.node(number) for number in numbers]
         self.running.append(self)
         with contextlib.ExitStack() as undo:
             undo.push(self)
+            self._timing.begin(self.control, self.number, began_s)
+            self._faults.history = History(self._timing.clock)
             if self._waits is not False:
                 wait_started(
                     self.control, self._kind, self._names, numbers, checks=bool(self._waits)
@@ -192,15 +214,36 @@ class Cluster:
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        __tracebackhide__ = True
         try:
-            if error and not isinstance(error, KeyboardInterrupt | GeneratorExit):
+            lines = self._conclude()
+            if error and lines and not Cluster._plan:  # pytest's report has them
+                error.add_note(lines[0])
+            for task in () if error or self._timing.is_stopped else self._tasks:
+                task._raise_unseen()  # noqa: SLF001 - not public
+        except BaseException as of_task:
+            error = of_task
+            raise
+        finally:
+            self._end(has_failed=not isinstance(error, KeyboardInterrupt | GeneratorExit | None))
+
+    def _conclude(self) -> list[str]:
+        return self._timing.conclude(self._faults.injected)
+
+    def _end(self, *, has_failed: bool) -> None:
+        try:
+            if self._timing.is_stopped:
+                self.keep()
+            elif has_failed:
                 for callback in self.on_failure:
                     callback(self)
         finally:
+            self._timing.release()
             self._closing.close()
             if not self._is_kept:
                 self._discard()
             self.running.remove(self)
+            self._timing.close()
             for job in self.jobs:
                 job.hang_up()
 
@@ -253,7 +296,7 @@ class Cluster:
     def control(self) -> Path:
         """The path of the supervisor's control socket."""
         if self not in self.running and not self._is_kept:
-            raise NodeLost("the cluster runs only inside its `with` block")
+            raise NodeLost(NOT_RUNNING)
         return self.directory / "run/control"
 
     def command(self, *words: str) -> str:
@@ -263,6 +306,7 @@ class Cluster:
         SsiError if the command fails.
         """
         __tracebackhide__ = True
+        self._timing.refuse("run `ssi`, which works in real time", "use `Node.run`")
         script = TOP / "bin/ssi"
         program = [str(script)] if script.exists() else [sys.executable, "-P", "-m", "ssi"]
         environment = {
@@ -298,12 +342,46 @@ class Cluster:
     def _forward(self, target: Target) -> int:
         from ssi.host.cluster.client import datagrams, forwarding  # noqa: PLC0415 - as above
 
+        __tracebackhide__ = True
+        self._timing.refuse("forward a port, whose clients run in real time", "use `Node.connect`")
         if target not in self._forwarded:
             kind = datagrams.ForwardedDatagrams if target.is_udp else forwarding.ForwardedPort
             forwarded = kind(self.control, target)
             self._closing.callback(forwarded.close)
             self._forwarded[target] = forwarded.port
         return self._forwarded[target]
+
+    # -- time and threads ------------------------------------------------------------------------
+
+    def now(self) -> float:
+        """Return the seconds since the cluster's start. In a replay, they are virtual."""
+        return self._timing.read()
+
+    def sleep(self, seconds: float) -> None:
+        """Let the cluster run for so long. A replay skips the time in which all nodes are idle."""
+        __tracebackhide__ = True
+        if (seconds := check_number("seconds", seconds)) < 0:
+            raise ValueError(f"seconds must not be negative, not {seconds:g}")
+        self._timing.clock.sleep(seconds)
+        if self not in self.running:  # a thread must not outlive its cluster
+            raise NodeLost(NOT_RUNNING)
+
+    def thread(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Task[T]:
+        """Call a function in a new thread, for example to run a client of the servers under test.
+
+        In a replay, only one thread runs at a time, until it waits for the cluster. When the
+        cluster stops, such waits raise NodeLost. If the function has failed before that and nobody
+        has joined it, the cluster's `with` block raises its exception.
+        """
+        if self not in self.running:
+            raise NodeLost(NOT_RUNNING)
+        self._tasks.append(task := Task(self._timing.clock, partial(function, *args, **kwargs)))
+        return task
+
+    @property
+    def digest(self) -> str | None:
+        """A digest of all that has happened so far in a replay; None in real time."""
+        return self._timing.digest
 
     # -- nodes -----------------------------------------------------------------------------------
 
@@ -360,6 +438,8 @@ class Cluster:
         """
         from ssi.host.cluster.client import installing  # noqa: PLC0415 - as above
 
+        why = "use the uplink, whose peers run in real time"
+        self._timing.refuse(why, "list the packages in `packages`")
         for number in [node.number] if node else self._kind.list_systems(self.status()):
             installing.install_packages(self.control, number, packages)
 
@@ -378,6 +458,7 @@ class Cluster:
         """
         from ssi.host.cluster.client import reporter, restarting, snapshots  # noqa: PLC0415
 
+        self._timing.refuse("restore a snapshot, which begins a new run", "use `crash` and `boot`")
         is_whole = True
         with self._calling("snapshot") as remarks:
             place = require_kept(self._place)
@@ -441,10 +522,10 @@ class Cluster:
     ) -> AbstractContextManager[Schedule]:
         """Inject one random fault after another during the block, each for about `seconds`.
 
-        The same `seed` produces the same sequence of faults. The default is the environment
-        variable SSI_SEED, or else a random seed. `kinds` limits the faults to some of partition,
-        cut, drop, delay, reorder, duplicate, pause, skew, drift, slow_disk and crash. Nodes that a
-        fault has crashed are up again after the block.
+        The same `seed` produces the same sequence of faults. The default follows from the
+        cluster's seed. `kinds` limits the faults to some of partition, cut, drop, delay, reorder,
+        duplicate, pause, skew, drift, slow_disk and crash. Nodes that a fault has crashed are up
+        again after the block.
         """
         return self._faults.make_random_block(seed, kinds, seconds)
 
@@ -460,11 +541,14 @@ class Cluster:
             + render_tail(job.stdout, job.stderr)
             for job in self.jobs
         )
+        parts: dict[str, Iterable[str]] = {}
+        if replay := self._conclude():
+            parts["replay"] = replay
         status, numbers = None, [*map(_number, self.nodes)]
         with contextlib.suppress(SsiError):
             status = self._ask(GetStatus())
             self._ask(CollectLogs())
-        parts: dict[str, Iterable[str]] = {"faults": self._history.render_faults()}
+        parts["faults"] = self._history.render_faults()
         if kills := [*reports.list_memory_kills(self.directory, self._names, numbers)]:
             parts["out of memory"] = kills
         parts["jobs"] = jobs

@@ -10,8 +10,9 @@ import shlex
 import threading
 from collections.abc import Iterator
 
-from ssi.common.logline import now_us, render_time
+from ssi.common.logline import render_time
 from ssi.common.wire import Value
+from ssi.host.cluster.client.clock import REAL, Clock
 from ssi.host.cluster.client.job import Job, render_tail
 
 MOST_COMMANDS = 2000
@@ -53,14 +54,15 @@ def describe_job(job: Job) -> CommandEntry:
 class History:
     """The events of one cluster. Any thread may add to it."""
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Clock = REAL) -> None:
+        self._clock = clock
         self.faults: list[FaultEntry] = []
         self._commands = collections.deque[CommandEntry](maxlen=MOST_COMMANDS)
         self._adding = threading.Lock()
 
     def note(self, text: str, *nodes: int) -> FaultEntry:
         """Add an event that has no duration."""
-        time_us = now_us()
+        time_us = self._clock.read_date_us()
         self.faults.append(entry := FaultEntry(text, nodes, time_us, time_us))
         return entry
 
@@ -72,7 +74,7 @@ class History:
         try:
             yield
         finally:
-            entry.ended_us = max(now_us(), entry.began_us + 1)
+            entry.ended_us = max(self._clock.read_date_us(), entry.began_us + 1)
 
     def add_command(self, job: Job) -> None:
         """Add a command that has ended or has timed out."""

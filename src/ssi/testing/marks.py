@@ -58,6 +58,8 @@ def read_options(item: pytest.Item) -> dict[str, Any]:
     from ssi.testing.settings import check_arguments, resolve_paths  # noqa: PLC0415 - slow to load
 
     options: dict[str, Any] = {"file": find_file(item)}
+    if "ssi_cluster" in getattr(item, "fixturenames", ()) and item.config.option.ssi_replay:
+        options["replay"] = True
     for node, mark in reversed([*_list_marks(item)]):
         try:
             if len(mark.args) > 1 or (mark.args and "nodes" in mark.kwargs):

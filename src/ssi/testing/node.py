@@ -7,13 +7,13 @@ import dataclasses
 import os
 import posixpath
 import subprocess
-import time
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ssi.common.nodes import parse_node
+from ssi.host.cluster.client.clock import Clock
 from ssi.host.cluster.client.job import (
     COMMAND_S,
     WAIT_S,
@@ -25,10 +25,12 @@ from ssi.host.cluster.client.job import (
 from ssi.host.cluster.requests import Corrupt
 from ssi.host.cluster.spec import ClusterPlace, require_kept, require_running
 from ssi.testing.arguments import check_number, check_whole, refuse
+from ssi.testing.connection import Connection
 from ssi.testing.errors import check_status
-from ssi.testing.waiting import wait_until
+from ssi.testing.waiting import poll
 
 if TYPE_CHECKING:
+    from ssi.host.cluster.client.forwarding import Target
     from ssi.testing.cluster import Cluster
 
 Word = str | int | os.PathLike[str]
@@ -77,6 +79,10 @@ class Node:
     def is_up(self) -> bool:
         """Whether the node's kernel is running."""
         return self.number in self.cluster.status()
+
+    @property
+    def _clock(self) -> Clock:
+        return self.cluster._timing.clock  # noqa: SLF001 - not public
 
     def _start(
         self, argv: tuple[Word, ...], env: Mapping[str, str] | None, cwd: Word, user: str | int
@@ -140,17 +146,17 @@ class Node:
         Raises TimeoutError, with the command's last output, after `timeout` seconds.
         """
         __tracebackhide__ = True
-        until_s, tail = time.monotonic() + timeout, ""
+        until_s, tail = self.cluster.now() + timeout, ""
 
         def attempt() -> subprocess.CompletedProcess[str] | None:
             nonlocal tail
-            left_s = max(1, until_s - time.monotonic())
+            left_s = max(1, until_s - self.cluster.now())
             done = self.run(*argv, check=False, timeout=left_s, user=user)
             tail = render_tail(done.stdout, done.stderr)
             return None if done.returncode else done
 
         try:
-            return wait_until(attempt, timeout=timeout)
+            return poll(self._clock, attempt, "", timeout)
         except (TimeoutError, subprocess.TimeoutExpired):
             command = " ".join(map(_spell, argv))
             raise TimeoutError(
@@ -164,7 +170,7 @@ class Node:
         # A connect to localhost could reach another node's server.
         argv = "grep", "-q", f":{port:04X} 0*:0000 0A ", "/proc/self/net/tcp", "/proc/self/net/tcp6"
         what = f"{self} listens on port {port}"
-        wait_until(lambda: not self.run(*argv, check=False).returncode, what, timeout=timeout)
+        poll(self._clock, lambda: not self.run(*argv, check=False).returncode, what, timeout)
 
     def forward(self, port: int, *, via: Node | None = None, udp: bool = False) -> int:
         """Forward a free TCP port of the host's 127.0.0.1 to `port` of this node, and return it.
@@ -174,14 +180,30 @@ class Node:
         With `udp`, the port forwards datagrams.
 
         The forwarding lasts as long as the cluster. While a node or the server is down, connections
-        are reset and datagrams are lost.
+        are reset and datagrams are lost. A replay needs `connect` instead.
         """
+        __tracebackhide__ = True
+        return self.cluster._forward(self._find_server(port, via, udp=bool(udp)))  # noqa: SLF001
+
+    def connect(
+        self, port: int, *, via: Node | None = None, timeout: float | None = WAIT_S
+    ) -> Connection:
+        """Open a TCP connection to `port` of this node. `via` is as for `forward`.
+
+        The result has the most common methods of a socket, so it can be the `sock` of an
+        `http.client.HTTPConnection`. Unlike `forward`, this method also works in a replay.
+        """
+        __tracebackhide__ = True
+        return Connection(self.cluster.control, self._find_server(port, via).encode(), timeout)
+
+    def _find_server(self, port: int, via: Node | None, *, udp: bool = False) -> Target:
+        __tracebackhide__ = True
         from ssi.host.cluster.client.forwarding import Target  # noqa: PLC0415 - as in _copy
 
         if via is not None and not (isinstance(via, Node) and via.cluster is self.cluster):
             refuse("via", "a Node of the same cluster", via)
         port, address = check_whole("port", port, 1, 65535), self.address if via else ""
-        return self.cluster._forward(Target((via or self).number, port, address, bool(udp)))  # noqa: SLF001
+        return Target((via or self).number, port, address, udp)
 
     def copy_in(self, source: Word, target: Word) -> None:
         """Copy a file or a directory from the host into the node, as `cp -r` would."""

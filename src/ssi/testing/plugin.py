@@ -17,6 +17,7 @@ import pytest
 
 from ssi.testing.cluster import Cluster
 from ssi.testing.marks import find_file, read_options
+from ssi.testing.replayplugin import Replays, add_options
 from ssi.testing.spare import Spare, may_boot_twice
 
 if TYPE_CHECKING:
@@ -41,6 +42,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="do not boot the next test's standalone nodes while the current test runs",
     )
+    add_options(parser.getgroup("ssi"))
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -49,6 +51,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(spares)
     reporter = _Reporter(spares, _make_artifacts_dir(config), keeps=config.getoption("ssi_keep"))
     config.pluginmanager.register(reporter)
+    config.pluginmanager.register(Replays(config, reporter.muted))
     Cluster.on_failure.append(reporter.note_failure)
     config.add_cleanup(lambda: Cluster.on_failure.remove(reporter.note_failure))
     patches = pytest.MonkeyPatch()
@@ -134,11 +137,21 @@ class _Reporter:
         self._saved: dict[Path, Timeline] = {}
         self._used: set[Path] = set()
         self._keeps = keeps
+        self._is_muted = False
         self._sections: list[tuple[str, str]] = []
         self._kept: list[str] = []
 
+    @contextlib.contextmanager
+    def muted(self) -> Iterator[None]:
+        """Ignore the failures during the block."""
+        self._is_muted = True
+        try:
+            yield
+        finally:
+            self._is_muted = False
+
     def note_failure(self, cluster: Cluster) -> None:
-        if self._spares.spare and cluster is self._spares.spare.cluster:
+        if self._is_muted or (self._spares.spare and cluster is self._spares.spare.cluster):
             return
         number, report = cluster.number, cluster.report()
         self._sections += [(f"ssi {number}: {name}", text) for name, text in report.items()]

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 import contextlib
 import random
-import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 
 from ssi.common.wire import Value
+from ssi.host.cluster.client.clock import REAL, Clock
 from ssi.testing.blocks import warn
+from ssi.testing.tasks import Task
 
 OF_NETWORK = "partition", "cut", "drop", "delay", "reorder", "duplicate"
 KINDS = *OF_NETWORK, "pause", "skew", "drift", "slow_disk", "crash"
@@ -23,6 +23,7 @@ class Step(Value):
     """One fault, as arguments of `ssi fault` or as `crash NODE SEED`, and the pause after it."""
 
     words: tuple[str, ...]
+    """Empty for a fault that is left out. Its time still passes."""
     fault_s: float
     rest_s: float
 
@@ -60,8 +61,10 @@ def plan_steps(
 class Schedule:
     """The random faults of one block. `Cluster.random_faults` yields this object."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, clock: Clock = REAL, title: str = "") -> None:
         """Tests do not call this constructor; they use `Cluster.random_faults`."""
+        self._clock = clock
+        self._title = title
         self.seed = seed
         """The seed that reproduces this sequence of faults."""
         self.faults: list[str] = []
@@ -70,7 +73,7 @@ class Schedule:
         self._ended = 0
         self._is_over = False
         self._error: Exception | None = None
-        self._changed = threading.Condition()
+        self._changed = clock.make_condition()
 
     def wait(self, count: int) -> None:
         """Wait until `count` faults have been injected and removed since the block began."""
@@ -80,8 +83,7 @@ class Schedule:
             raise self._error
 
     def _describe(self) -> str:
-        head = f"random faults with seed {self.seed} (SSI_SEED={self.seed} repeats them)"
-        return "\n".join([head, *self._timeline[-SHOWN:]])
+        return "\n".join([self._title, *self._timeline[-SHOWN:]])
 
     def _sleep(self, seconds: float) -> bool:
         """Sleep; return False if the block has ended."""
@@ -90,13 +92,14 @@ class Schedule:
             return not self._changed.wait_for(lambda: self._is_over, seconds)
 
     def _play(self, steps: Iterator[Step], enter: Enter) -> None:
-        began_s = time.monotonic()
+        began_s = self._clock.read()
         try:
             for step in steps:
-                self.faults.append(text := " ".join(step.words))
-                at_s = time.monotonic() - began_s
-                self._timeline.append(f"{at_s:6.1f} s  {text}, for {step.fault_s:.1f} s")
-                with enter(step.words):
+                if step.words:
+                    self.faults.append(text := " ".join(step.words))
+                    at_s = self._clock.read() - began_s
+                    self._timeline.append(f"{at_s:6.1f} s  {text}, for {step.fault_s:.1f} s")
+                with enter(step.words) if step.words else contextlib.nullcontext():
                     self._sleep(step.fault_s)
                 self._ended += 1
                 if not self._sleep(step.rest_s):
@@ -108,8 +111,7 @@ class Schedule:
 
     @contextlib.contextmanager
     def _playing(self, steps: Iterator[Step], enter: Enter) -> Iterator[Schedule]:
-        player = threading.Thread(target=self._play, args=(steps, enter), daemon=True)
-        player.start()
+        player = Task(self._clock, lambda: self._play(steps, enter))
         try:
             try:
                 yield self

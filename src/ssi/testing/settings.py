@@ -9,10 +9,12 @@ from pathlib import Path
 from typing import Any
 
 from ssi.common.errors import UsageError
-from ssi.host.project import Overrides
+from ssi.host.cluster.kinds import choose_kind
+from ssi.host.project import NAME, Overrides, read_project
 from ssi.host.projectkeys import KEYS, check_table, suggest_key
 
-OF_PYTHON = "file", "wait", "options"
+DATA = "1G"
+OF_PYTHON = "file", "wait", "options", "replay", "seed"
 """The arguments that are not keys of ssi.toml."""
 
 
@@ -65,3 +67,13 @@ def make_overrides(
     if volumes and table.keys() & {"setup", "roles"}:  # the test's own script needs its volumes
         table["volumes"] = [os.fspath(Path(one).expanduser().absolute()) for one in volumes]
     return Overrides(caller, table) if table else None
+
+
+def choose_data(
+    file: str | os.PathLike[str] | None, overrides: Overrides | None, *, separate: bool | None
+) -> str | None:
+    """Return the size of the data disks, unless the project or the kind of cluster gives one."""
+    project = Path(file or NAME)
+    given = read_project(project if project.exists() else None, overrides).options
+    kind = choose_kind(separate=given.get("separate") if separate is None else separate)
+    return None if "data" in given or kind.choose_data(None) else DATA

@@ -29,6 +29,8 @@ def _describe(options: Mapping[str, Any]) -> object:
 
 def may_boot_twice(cluster: Cluster) -> bool:
     """Return whether a second cluster like this one is cheap, and cannot affect the first."""
+    if cluster.digest:  # a replay belongs to the thread that starts it
+        return False
     if cluster._kind.shares_root:  # noqa: SLF001 - not public
         return False
     spec = ClusterSpec.from_json((cluster.directory / "cluster.json").read_text())

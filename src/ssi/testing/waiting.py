@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import TypeVar
 
+from ssi.host.cluster.client.clock import Clock, find_own_clock
 from ssi.host.cluster.client.job import WAIT_S
 
 T = TypeVar("T")
@@ -16,16 +16,22 @@ def wait_until(check: Callable[[], T | None], what: str = "", *, timeout: float 
     """Call `check` repeatedly until it returns a true value, and return that value.
 
     Raises TimeoutError after `timeout` seconds. `what` describes the condition in that error's
-    message, for example "the leader has changed".
+    message, for example "the leader has changed". During a replay, it waits in virtual time.
     """
     __tracebackhide__ = True
-    began = time.monotonic()
+    return poll(find_own_clock(), check, what, timeout)
+
+
+def poll(clock: Clock, check: Callable[[], T | None], what: str, timeout: float) -> T:
+    """Like `wait_until`, with a given clock."""
+    __tracebackhide__ = True
+    began = clock.read()
     while not (result := check()):
-        waited_s = time.monotonic() - began
+        waited_s = clock.read() - began
         if waited_s >= timeout:
             raise TimeoutError(
                 f"timed out after {timeout:g} s waiting until {what or 'the condition holds'}"
             )
         # Each check takes CPU time from the work that is awaited.
-        time.sleep(min(0.1 + waited_s / 20, 1))
+        clock.sleep(min(0.1 + waited_s / 20, 1))
     return result
