@@ -112,6 +112,8 @@ class RemoteCalls:
             reply, may_be_stale = await self._rpc.ask_or(home, request, NOBODY), False
             if reply.error != errno.ESRCH:
                 return reply
+        # A booting node may not have learnt yet of the processes from its last boot.
+        may_be_stale |= self._rpc.is_coming(home) and home != self._locator.node
         if self._rpc.is_alive(self._locator.find(request.pid)):
             with contextlib.suppress(NodeLost):
                 reply = await self._ask_started(request)
@@ -145,6 +147,7 @@ class RemoteCalls:
             request = self._readdress(request, call)
             if isinstance(request, Signal) and (reply := await self._await_move(request)):
                 return reply
+            await self._await_replacement(request.pid)
             # A starting ghost may be stopped, so `_ask_started` waits for it, with a timeout.
             later = Transit.STARTING if self._locator.is_ghost(request.pid) else Transit.NONE
             node = await self._locator.locate(request.pid, request.WAITS_OUT & ~later)
@@ -167,6 +170,16 @@ class RemoteCalls:
             return dataclasses.replace(reply, node=self._locator.node)
 
         return pass_on
+
+    async def _await_replacement(self, pid: int) -> None:
+        """Wait while this node recreates its lost ghosts, if `pid` could be one of them."""
+        ghosts = self._locator.ghosts
+
+        def is_decided() -> bool:
+            return not ghosts.listing or self._locator.is_ghost(pid) or self._kernel.exists(pid)
+
+        if origin_of(pid) == self._locator.node and not is_decided():
+            await ghosts.changes.wait_within(STARTS_S, is_decided)
 
     def _readdress(self, request: R, call: Call) -> R:
         """Readdress a request to a local body whose PID differs from its ghost's.
@@ -407,7 +420,8 @@ class RemoteCalls:
 
     def _list_first_nodes(self, group: int) -> set[int]:
         origin = origin_of(group)
-        return {origin} if self._rpc.is_alive(origin) else set(self._rpc.alive)
+        knows_members = self._rpc.is_alive(origin) and not self._rpc.is_coming(origin)
+        return {origin} if knows_members else set(self._rpc.alive)
 
     async def _signal_other_group(
         self, leader: int, request: inquiries.SignalGroup, reply: Reply
