@@ -299,6 +299,8 @@ class Criu:
     def was_stopped(self, pid, directory):
         return self._node.images[directory.name][pid].is_stopped
 
+    sync_root = returns_later(None)
+
     def listen(self, *_):
         return Landing(self.ssid)
 

@@ -104,6 +104,9 @@ class Handover:
         connection: socket.socket,
     ) -> None:
         watches = {pid: self._criu.list_watches(pid, departure.directory) for pid in departure.pids}
+        # A process that outlives this node must not find its own writes undone.
+        syncing = asyncio.ensure_future(self._criu.sync_root())
+        syncing.add_done_callback(lambda task: task.cancelled() or task.exception())
         try:
             await self._criu.send_images(connection, departure.directory)
         except OSError as error:
@@ -111,6 +114,7 @@ class Handover:
         if departure.dump.mode == TransferMode.LATER:
             # From now on only the page server and the pager use the connection.
             connection.close()
+        await syncing
         if any(map(self._criu.has_events, watches, watches.values())):
             raise Changed(
                 "a file that the process watches with inotify changed during the migration",

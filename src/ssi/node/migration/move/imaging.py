@@ -27,6 +27,7 @@ from ssi.node.migration.move import descriptors, limits
 from ssi.node.migration.move.messages import Arrive
 from ssi.node.migration.obstacles import obstacles, threads, unsupported
 from ssi.node.process.files.processset import ProcessSet, Scope
+from ssi.node.userland.rootfs import ROOT_FS
 
 logger = logging.getLogger(__name__)
 
@@ -52,6 +53,7 @@ class Criu:
     choose_mode = staticmethod(pagers.choose_mode)
     count_own = staticmethod(pagers.count_own)
     find_fate = staticmethod(watched.find_fate)
+    sync_root = staticmethod(ROOT_FS.hand_on_all)
 
     async def measure(self, pids: Sequence[int]) -> demand.Demand:
         """Return the memory that processes need on another node."""
