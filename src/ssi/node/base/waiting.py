@@ -43,6 +43,20 @@ async def wait_at_most(timeout_s: float | None, work: Awaitable[object]) -> bool
     return True
 
 
+async def unless_failed(other: Awaitable[object], work: Awaitable[T]) -> T:
+    """Return the result of `work`. If `other` fails first, cancel `work`, and raise that error."""
+    watched, task = asyncio.ensure_future(other), asyncio.ensure_future(work)
+    try:
+        await asyncio.wait([watched, task], return_when=asyncio.FIRST_COMPLETED)
+        if not task.done():
+            watched.result()
+        return await task
+    finally:
+        for one in watched, task:
+            one.cancel()
+            one.add_done_callback(lambda done: done.cancelled() or done.exception())
+
+
 async def wait_readable(fd: int) -> None:
     """Wait until `fd` is readable: for a pidfd, until the process has ended."""
     ready = asyncio.Event()

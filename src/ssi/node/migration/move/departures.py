@@ -20,7 +20,7 @@ from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base.caller import Caller
 from ssi.node.base.surviving import surviving
 from ssi.node.base.tasks import Tasks
-from ssi.node.base.waiting import wait_until
+from ssi.node.base.waiting import unless_failed, wait_until
 from ssi.node.cluster.ics.ics import Ics, Stream
 from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
@@ -334,10 +334,10 @@ class Departures:
                 await stream.answer()
                 raise CannotMove(f"node{departure.target} does not expect the process")
             departure.takes_place = expected.takes_place
+            connecting = self._criu.connect(self._locator.node, departure.target, expected.landing)
             try:
-                connection = await self._criu.connect(
-                    self._locator.node, departure.target, expected.landing
-                )
+                # A lost target does not refuse the connection; only the call learns of the loss.
+                connection = await unless_failed(stream.answer(), connecting)
             except OSError as error:
                 raise CannotMove(f"node{departure.target} is unreachable: {error}") from error
             with connection:

@@ -29,7 +29,7 @@ from ssi.node.base.processes import is_ending
 from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.socketnames import MAX_INODE, SocketName
 from ssi.node.base.socketnames import SIZE as NAME_SIZE
-from ssi.node.base.waiting import by_own_thread, wait_until
+from ssi.node.base.waiting import by_own_thread, unless_failed, wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -201,7 +201,8 @@ class UnixSockets:
             spec = LinkSpec(
                 Role.LISTEN, sought.number, owner, sought.kind, connected.server, number
             )
-            with await landing.connect(own, node, connected.landing) as line:
+            connecting = landing.connect(own, node, connected.landing)
+            with await unless_failed(call.answer(), connecting) as line:
                 # The proxy's wait for its client is limited, so the server's node answers first.
                 await call.answer()
                 try:
