@@ -28,7 +28,7 @@ def write(cluster: Cluster, primary: Node, name: str, count: int) -> None:
     """Append `count` entries, at random times."""
     with primary.connect(PORT) as connection, connection.makefile() as answers:
         for number in range(count):
-            cluster.sleep(cluster.random.uniform(0, 0.1))
+            cluster.sleep(cluster.random.uniform(0, 0.08))
             connection.sendall(f"append {name}{number}\n".encode())
             assert answers.readline() == b"ok\n"
 

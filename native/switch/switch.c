@@ -87,7 +87,7 @@ enum {
 	DELAYED_BYTES = 64 << 20,
 	PPM = 1000000,
 	REORDER_US = 100000, /* a reordered frame is so much later at most */
-	WIRE_US = 200, /* in a replay, any frame is so much later at most */
+	WIRE_US = 200,	     /* in a replay, any frame is so much later at most */
 	LONGEST_DELAY_US = 60 * 1000000,
 	CAPTURE_BYTES = 32 << 20, /* of each of the two files */
 };

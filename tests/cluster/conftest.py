@@ -7,6 +7,7 @@ import collections
 import contextlib
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Generator, Iterator
 from pathlib import Path
@@ -18,6 +19,7 @@ from ssi.host.build.options import Report
 from ssi.host.build.plan import ensure
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.paths import TOP
+from ssi.testing import wait_until
 from support.clusters import DRIVER, Cluster, Images, Ssi, make_home, share_images, started
 from support.debugkernel import IS_DEBUG_KERNEL, make_debug_kernel
 from support.person import Person, normal_user
@@ -140,6 +142,46 @@ def builder(person: Person, request: pytest.FixtureRequest) -> Iterator[Ssi]:
     yield Ssi(builder, Images(*(home / "cache/ssi/images" / file for file in files)))
     builder.settle()
     shutil.rmtree(home)
+
+
+@pytest.fixture(scope="module")
+def stranger(builder, tmp_path_factory):
+    """A user who has installed pytest and the wheel in an environment outside the checkout."""
+    packages, home = tmp_path_factory.mktemp("packages"), builder.person.home
+    for argv in (
+        [
+            "env",
+            f"PYTHONPATH={TOP}/src",
+            sys.executable,
+            "-P",
+            TOP / "tools/package.py",
+            packages,
+            "--no-symbols",
+        ],
+        ["/usr/bin/python3", "-m", "venv", "--without-pip", home / "venv"],
+    ):
+        subprocess.run(argv, check=True)
+    pip = sys.executable, "-m", "pip", "--python", home / "venv/bin/python", "-q", "install"
+    subprocess.run([*pip, *packages.glob("*.whl"), "pytest", "pytest-xdist"], check=True)
+    person = Person(home, home / "venv", builder.person.uid)
+    yield Ssi(person, builder.images)
+    person.settle()
+
+
+@pytest.fixture
+def nothing_is_left(stranger):
+    yield
+    home = stranger.person.home
+    wait_until(lambda: not list(home.glob("state/ssi/1*")), "the clusters are deleted")
+    assert not [one for one in stranger.person.processes().values() if f"{home}/cache" in one]
+
+
+@pytest.fixture
+def own_state(tmp_path, monkeypatch):
+    """Keep the clusters out of the user's own directory."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    for name in "SSI_SEED", "SSI_FAULTS", "SSI_ORIGIN":
+        monkeypatch.delenv(name, raising=False)
 
 
 @pytest.fixture(autouse=True)

@@ -5,14 +5,14 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 
 import pytest
 
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import Ssi
-from support.person import Person
+from support.strangers import run_pytest, start_pytest
+
+pytestmark = pytest.mark.usefixtures("nothing_is_left")
 
 FAILING = """
 import pytest
@@ -196,46 +196,6 @@ def test_in_a_thread_below_a_loop(monkeypatch, tmp_path, capfd):
     assert [path.read_text() for path in tmp_path.iterdir()] == ["before"]
     assert capfd.readouterr() == ("", "")
 """
-
-
-@pytest.fixture(scope="module")
-def stranger(builder, tmp_path_factory):
-    packages, home = tmp_path_factory.mktemp("packages"), builder.person.home
-    for argv in (
-        [
-            "env",
-            f"PYTHONPATH={TOP}/src",
-            sys.executable,
-            "-P",
-            TOP / "tools/package.py",
-            packages,
-            "--no-symbols",
-        ],
-        ["/usr/bin/python3", "-m", "venv", "--without-pip", home / "venv"],
-    ):
-        subprocess.run(argv, check=True)
-    pip = sys.executable, "-m", "pip", "--python", home / "venv/bin/python", "-q", "install"
-    subprocess.run([*pip, *packages.glob("*.whl"), "pytest", "pytest-xdist"], check=True)
-    person = Person(home, home / "venv", builder.person.uid)
-    yield Ssi(person, builder.images)
-    person.settle()
-
-
-@pytest.fixture(autouse=True)
-def nothing_is_left(stranger):
-    yield
-    home = stranger.person.home
-    wait_until(lambda: not list(home.glob("state/ssi/1*")), "the clusters are deleted")
-    assert not [one for one in stranger.person.processes().values() if f"{home}/cache" in one]
-
-
-def start_pytest(stranger, *words):
-    return stranger.person.start(["pytest", *words], stdout=subprocess.PIPE, text=True)
-
-
-def run_pytest(stranger, text, *words):
-    (stranger.person.home / "test_it.py").write_text(text)
-    return start_pytest(stranger, "test_it.py", *words).communicate()[0]
 
 
 @pytest.mark.parametrize("page", ["docs/guide/testing.md", "README.md"])

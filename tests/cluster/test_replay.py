@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A seed decides the whole run of a replay, and what would break that is refused or reported."""
 
+import gc
 import http.client
 import json
 import os
@@ -13,11 +14,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ssi.common.errors import UsageError
+from ssi.host.cluster.requests import Net
+from ssi.host.net.faults import Faults
 from ssi.host.paths import TOP
 from ssi.host.processes import list_descendants, read_proc
 from ssi.testing import Cluster, NodeLost, ReplayError, wait_until
 from ssi.testing.schedule import KINDS
-from support.replays import CAN_REPLAY, loaded_host, own_state, replayed  # noqa: F401
+from support.replays import CAN_REPLAY, loaded_host, replayed
 
 pytestmark = CAN_REPLAY
 
@@ -164,6 +167,45 @@ def test_a_single_image_with_a_mirror_repeats_a_migration_and_a_crash():
             return cluster.node(3).run("cat", "/root/word").stdout, cluster.digest
 
     assert run() == run()
+
+
+def test_a_partition_of_the_interconnect_repeats():
+    def run():
+        with replayed(5, 3, separate=False) as cluster:
+            cluster._ask(Net(Faults((frozenset({1}),))))
+            wait_until(lambda: not cluster.node(1).is_up, "the minority is fenced")
+            cluster.node(2).run("touch", "/root/written")
+            return cluster.now(), cluster.digest
+
+    assert run() == run()
+
+
+def test_the_garbage_collector_does_not_change_the_run():
+    def run(*, collects):
+        with replayed(1) as cluster:
+            [node] = cluster.nodes
+            node.spawn("nc", "-l", 7000)
+            node.wait_for_port(7000)
+            with node.connect(7000) as connection:
+                cycle = [connection.makefile()]
+                cycle.append(cycle)
+            del cycle
+            if collects:
+                gc.collect()
+            cluster.sleep(0.1)
+            return cluster.digest
+
+    assert run(collects=True) == run(collects=False)
+
+
+def test_a_snapshot_and_a_copy_from_a_crashed_node_work(tmp_path):
+    with replayed(1) as cluster:
+        [node] = cluster.nodes
+        node.run("tee", "file", input="saved")
+        cluster.snapshot("one")
+        node.crash()
+        node.copy_out("file", tmp_path / "file")
+        assert (tmp_path / "file").read_text() == "saved"
 
 
 @pytest.mark.parametrize("replay", [True, False])

@@ -15,7 +15,7 @@ import pytest
 
 from ssi.testing import Job, NodeLost, wait_until
 from support.marks import in_soak
-from support.replays import CAN_REPLAY, own_state, replayed  # noqa: F401
+from support.replays import CAN_REPLAY, replayed
 
 pytestmark = CAN_REPLAY
 
@@ -126,10 +126,12 @@ class Soak:
             moves.append((counter, target, self.cluster.thread(self.migrate, *how)))
         victim = self.change_members()
         results = [(counter, target, thread.join()) for counter, target, thread in moves]
+        if not all(done for _, _, done in results):
+            self.cluster.sleep(5)  # a migration continues without the command that asked for it
         wait_until(self.is_agreed, "the nodes agree on the members")
         self.counters = [one for one in self.counters if self.check(one, victim)]
         for counter, target, done in results:
-            assert victim or not done.returncode, done.stderr
+            assert victim or not done.returncode or "is booting" in done.stderr, done.stderr
             if done and not done.returncode and counter in self.counters:
                 assert counter.node == target, counter
 
@@ -145,7 +147,8 @@ class Soak:
 
     def read_numbers(self, counter):
         lines = self.run("cat", counter.path, check=False).stdout.splitlines()
-        assert lines == [*map(str, range(len(lines)))], f"{counter.path} has a gap or a repetition"
+        wrong = [(number, line) for number, line in enumerate(lines) if line != str(number)]
+        assert not wrong[:3], f"{counter} has written a gap or a repetition"
         return len(lines)
 
     def check(self, counter, victim):

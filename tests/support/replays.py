@@ -17,16 +17,9 @@ from support.tracebacks import Tracebacks
 _REFUSAL = try_replay()
 CAN_REPLAY = [
     only_with("uml"),
+    pytest.mark.usefixtures("own_state"),
     pytest.mark.skipif(bool(_REFUSAL), reason=f"this host cannot run a replay: {_REFUSAL}"),
 ]
-
-
-@pytest.fixture(autouse=True)
-def own_state(tmp_path, monkeypatch):
-    """Keep the clusters out of the user's own directory."""
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    for name in "SSI_SEED", "SSI_FAULTS", "SSI_ORIGIN":
-        monkeypatch.delenv(name, raising=False)
 
 
 @contextlib.contextmanager

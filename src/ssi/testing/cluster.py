@@ -11,7 +11,6 @@ import random
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
@@ -198,13 +197,13 @@ class Cluster:
         if self.number:
             raise RuntimeError("a Cluster can be started only once")
         self._directories = name_directories()
-        began_s = time.monotonic()
-        self.number, numbers = self._start()
+        with self._timing.starting():
+            self.number, numbers = self._start()
         self.nodes = [self.node(number) for number in numbers]
         self.running.append(self)
         with contextlib.ExitStack() as undo:
             undo.push(self)
-            self._timing.begin(self.control, self.number, began_s)
+            self._timing.begin(self.control, self.number)
             self._faults.history = History(self._timing.clock)
             if self._waits is not False:
                 wait_started(

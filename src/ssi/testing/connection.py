@@ -113,6 +113,3 @@ class _Reader(io.RawIOBase):
         if not self.closed:
             super().close()
             self._on_close()
-
-    def __del__(self) -> None:
-        """Leave the connection open: the moment of a garbage collection differs in each run."""

@@ -7,6 +7,7 @@ import argparse
 import contextlib
 import dataclasses
 import math
+import os
 import re
 import shlex
 import tempfile
@@ -94,10 +95,16 @@ class _Result:
         return bool(self.failure)
 
 
+def _find_seed(item: pytest.Item) -> int | None:
+    """Return the seed that --ssi-seeds has given a test."""
+    return item.callspec.params.get(SEED) if hasattr(item, "callspec") else None
+
+
 def _name_test(item: pytest.Item) -> str:
     """Return the argument that selects a test, without the parameter of --ssi-seeds."""
-    name = item.config.cwd_relative_nodeid(item.nodeid)
-    if SEED not in getattr(item, "fixturenames", ()):
+    path = os.path.relpath(item.path, item.config.invocation_params.dir)
+    name = f"{path}::{item.nodeid.partition('::')[2]}"
+    if _find_seed(item) is None:
         return name
     return re.sub(r"-seed\d+\]$", "]", re.sub(r"\[seed\d+\]$", "", name))
 
@@ -153,7 +160,7 @@ class Replays:
 
     @pytest.hookimpl(hookwrapper=True, specname="pytest_runtest_protocol")
     def pytest_plan_test(self, item: pytest.Item) -> Generator[None, Any, None]:
-        seed = item.callspec.params.get(SEED) if hasattr(item, "callspec") else None
+        seed = _find_seed(item)
         plan = Plan(choose_seed() if seed is None else seed, faults=self._faults)
         if self._cache and self._first_seed is not None and seed is None:
             plan.origin = self._cache.get(ORIGINS, {}).get(f"{plan.seed} {_name_test(item)}", "")
@@ -209,7 +216,7 @@ class Replays:
         else:
             report.outcome, report.longrepr = "failed", text
             vars(report).pop("wasxfail", None)
-        command = self._render_command(item, first.runs[0], self._faults)
+        command = self._render_command(item, first.runs, self._faults)
         vars(report).pop("ssi_remarks", None)
         _add_remark(report, f"two runs have differed: {command} --ssi-verify")
         return False
@@ -220,16 +227,23 @@ class Replays:
             frozenset(faults), lambda some: run(faults=some).classify() == first.classify()
         )
         listed = "".join(f"\n    {number}: {faults[number]}" for number in sorted(needed))
-        command = self._render_command(item, first.runs[0], needed)
+        command = self._render_command(item, first.runs, needed)
         assert first.failure
         text = f"it fails with {len(needed)} of {len(faults)} random faults: {command}{listed}"
         _add_remark(first.failure, text)
 
     # -- reports ---------------------------------------------------------------------------------
 
-    def _render_command(self, item: pytest.Item, run: Run, faults: frozenset[int] | None) -> str:
+    def _choose_run(self, runs: list[Run]) -> Run:
+        """Return the first run, with the seed for SSI_SEED. A cluster may have its own seed."""
+        seed = self._plan.seed if any(run.seed == self._plan.seed for run in runs) else None
+        return runs[0] if seed is None else dataclasses.replace(runs[0], seed=seed)
+
+    def _render_command(
+        self, item: pytest.Item, runs: list[Run], faults: frozenset[int] | None
+    ) -> str:
         words = "pytest", *["--ssi-replay"][: self._options.ssi_replay], _name_test(item)
-        return f"{' '.join(list_variables(run, faults))} {shlex.join(words)}"
+        return f"{' '.join(list_variables(self._choose_run(runs), faults))} {shlex.join(words)}"
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, Any, None]:
@@ -238,7 +252,8 @@ class Replays:
             for cluster in Cluster.running:
                 cluster._conclude()  # noqa: SLF001 - not public
             self._at_failure = self._list_runs()
-            command = self._render_command(item, run := self._at_failure[0], self._plan.faults)
+            command = self._render_command(item, self._at_failure, self._plan.faults)
+            run = self._choose_run(self._at_failure)
             key = f"{run.seed} {_name_test(item)}"
             _add_remark(report, f"repeat it with {command}", failure=(key, run.seed, run.origin))
         if report.when == "teardown" and (runs := self._list_runs()):

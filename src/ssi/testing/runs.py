@@ -17,7 +17,7 @@ from ssi.common.wire import Value
 
 SEEDS = 10**6
 """A random seed is below this number, so that it is easy to type."""
-_OF_CPU = "vendor_id", "cpu family", "model", "model name", "stepping", "cache size", "flags"
+_OF_CPU = "vendor_id", "model", "model name", "stepping", "cache size", "flags"
 
 
 class ReplayWarning(UserWarning):

@@ -61,9 +61,9 @@ def plan_steps(
 class Schedule:
     """The random faults of one block. `Cluster.random_faults` yields this object."""
 
-    def __init__(self, seed: int, clock: Clock = REAL, title: str = "") -> None:
+    def __init__(self, seed: int, clock: Clock | None = None, title: str = "") -> None:
         """Tests do not call this constructor; they use `Cluster.random_faults`."""
-        self._clock = clock
+        self._clock = clock or REAL
         self._title = title
         self.seed = seed
         """The seed that reproduces this sequence of faults."""
@@ -73,7 +73,7 @@ class Schedule:
         self._ended = 0
         self._is_over = False
         self._error: Exception | None = None
-        self._changed = clock.make_condition()
+        self._changed = self._clock.make_condition()
 
     def wait(self, count: int) -> None:
         """Wait until `count` faults have been injected and removed since the block began."""

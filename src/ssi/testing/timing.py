@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import warnings
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from ssi.common.errors import UsageError
+from ssi.common.errors import BuildError, SsiError, UsageError
 from ssi.host.cluster.client.clock import REAL, Clock, find_clock
 from ssi.host.replay.settings import Replay
 from ssi.testing.arguments import check_whole, refuse
@@ -53,9 +54,14 @@ class Timing:
         """Return the seconds since the cluster's start."""
         return self.clock.read() - self._began_s
 
-    def begin(self, control: Path, number: int, began_s: float) -> None:  # noqa: ARG002
-        """Note that the cluster has started; the start has begun at that real time."""
-        self._began_s = began_s
+    @contextlib.contextmanager
+    def starting(self) -> Iterator[None]:
+        """Let the cluster start during the block."""
+        self._began_s = self.clock.read()
+        yield
+
+    def begin(self, control: Path, number: int) -> None:
+        """Note that the cluster has started."""
 
     def refuse(self, what: str, instead: str) -> None:
         """Raise UsageError if something that works in real time must not be done."""
@@ -91,7 +97,17 @@ class ReplayTiming(Timing):
     def digest(self) -> str | None:
         return self.clock.digest if self._origin else None
 
-    def begin(self, control: Path, number: int, began_s: float) -> None:  # noqa: ARG002
+    @contextlib.contextmanager
+    def starting(self) -> Iterator[None]:
+        __tracebackhide__ = True
+        try:
+            yield
+        except SsiError as error:
+            if not isinstance(error, UsageError | BuildError):
+                error.add_note(f"SSI_SEED={self.seed} repeats this start")
+            raise
+
+    def begin(self, control: Path, number: int) -> None:
         self.clock = cast("VirtualClock", find_clock(control))
         self._plan.runs[self] = None
         self._origin = f"{self.clock.replay.images}-{describe_host()}"

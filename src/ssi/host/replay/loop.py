@@ -47,7 +47,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         """Return the virtual time."""
         return self._simulation.seconds
 
-    def call_at(  # type: ignore[override]
+    def call_at(
         self,
         when: float,
         callback: Callable[..., object],
@@ -70,7 +70,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._simulation.call_at(due_ns, expire)
         return handle
 
-    def run_in_executor(  # type: ignore[override]
+    def run_in_executor(
         self,
         executor: object,  # noqa: ARG002
         func: Callable[..., object],

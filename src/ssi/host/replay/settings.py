@@ -30,4 +30,4 @@ class Replay(Value):
 
     def derive(self, purpose: str) -> int:
         """Return a seed of 64 bits that serves only this purpose."""
-        return (self.seed * 0x9E3779B97F4A7C15 + zlib.crc32(purpose.encode())) % 2**64
+        return (self.seed * 0xD1342543DE82EF95 + zlib.crc32(purpose.encode())) % 2**64

@@ -11,7 +11,7 @@ import socket
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from ssi.host.cluster.connection import open_control
 
@@ -20,7 +20,7 @@ class Condition(Protocol):
     """The methods of threading.Condition that clients use."""
 
     def __enter__(self) -> object: ...
-    def __exit__(self, _: object, __: object, ___: object, /) -> None: ...
+    def __exit__(self, _: Any, __: Any, ___: Any, /) -> None: ...  # noqa: ANN401
     def notify_all(self) -> None: ...
     def wait_for(self, predicate: Callable[[], object], timeout: float | None = None) -> object: ...
 

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import gc
 import os
+import re
 import select
 import socket
 import threading
+import zlib
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any
 
-from ssi.common import wire
+from ssi.common import packets, wire
 from ssi.common.errors import NodeLost
 from ssi.host.cluster.client.asking import SupervisorEnded
 from ssi.host.cluster.client.clock import Clock, Condition, replays
@@ -28,6 +31,19 @@ from ssi.host.replay.settings import NEVER, SECOND, Replay, ReplayError
 
 SHOWN_BYTES = 300
 """The trace has so much of each thing that the test sends."""
+
+
+def _describe(data: bytes) -> str:
+    """Return a line for the trace about a request, about packets of a command, or about both."""
+    request, _, rest = data.partition(b"\n") if data.startswith(b"{") else (b"", b"", data)
+    parts = [request] if request else []
+    parts += [
+        b"%s %s" % (packet.kind.name.encode(), packet.data[:SHOWN_BYTES])
+        for packet in packets.Parser().feed(rest)
+        if packet.kind is not packets.Kind.RUN  # its options are long, and rarely of interest
+    ]
+    text = re.sub(rb"[^!-~]+", b" ", b", ".join(parts)[:SHOWN_BYTES]).decode().strip()
+    return f"sends {text} (checksum {zlib.crc32(data):08x})"
 
 
 def _make_locked() -> threading.Lock:
@@ -69,7 +85,13 @@ class VirtualClock(Clock):
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.connect(os.fspath(place.clock))
         self._exchange(b"\n", self._awaited.fileno())
+        self.is_collecting = False
+        """Whether Python is collecting garbage, which it does at other moments in each run."""
+        gc.callbacks.append(self._note_collection)
         replays[self._control] = self
+
+    def _note_collection(self, phase: str, _: object) -> None:
+        self.is_collecting = phase == "start"
 
     # -- the end ---------------------------------------------------------------------------------
 
@@ -90,6 +112,7 @@ class VirtualClock(Clock):
         self._fail(NodeLost("the cluster runs only inside its `with` block"))
         if replays.get(self._control) is self:
             del replays[self._control]
+            gc.callbacks.remove(self._note_collection)
 
     def close(self) -> None:
         """Release the cluster, and close the connections that are still open."""
@@ -147,7 +170,8 @@ class VirtualClock(Clock):
                 if waiter.until_ns <= self._now_ns or not ready.isdisjoint(waiter.fds):
                     self._waiting.remove(waiter)
                     for fd in waiter.fds:
-                        self._awaited.unregister(fd)
+                        with contextlib.suppress(OSError):  # another thread has closed it
+                            self._awaited.unregister(fd)
                     self._running = waiter.thread
                     waiter.turn.release()
                     return
@@ -272,7 +296,7 @@ class _Connection(socket.socket):
     def sendall(self, data: Any, flags: int = 0) -> None:  # noqa: ANN401
         self._clock.check_turn()
         super().sendall(data, flags)
-        self._clock.settle(f"sends {len(data)} bytes: {bytes(data[:SHOWN_BYTES])!r}")
+        self._clock.settle(_describe(bytes(data)) if self._clock.replay.trace else "")
 
     def recv(self, bufsize: int, flags: int = 0) -> bytes:
         """Return all that the supervisor has to send, which may be more than `bufsize`."""
@@ -293,7 +317,8 @@ class _Connection(socket.socket):
             self._clock.settle()
 
     def close(self) -> None:
-        if not self._clock.error and self in self._others:
+        if self in self._others and not (self._clock.error or self._clock.is_collecting):
+            self._clock.check_turn()
             self._others.remove(self)
             super().close()
             self._clock.settle()

@@ -18,12 +18,12 @@ from ssi.host.cluster import date
 from ssi.host.cluster.key import KEY_BYTES, read_key
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.net.published import Published
+from ssi.host.net.replay import refuse_uplink, run_switch
 from ssi.host.net.switch import Switch
 from ssi.host.net.uplink import Uplink, uplinked
 from ssi.host.nodes.driver import Runner
 from ssi.host.replay.affinity import Affinity
 from ssi.host.replay.loop import VirtualLoop
-from ssi.host.replay.network import refuse_uplink, run_switch
 from ssi.host.replay.pace import Pace
 from ssi.host.replay.settings import Replay
 from ssi.host.replay.simulation import Simulation

@@ -339,6 +339,8 @@ class TestBedServer:
             self._pausing.refuse()
         holder = self._steerer = DEBUGGER if request.debugged else SNAPSHOT
         try:
+            if request.debugged:  # or a replay would leave its moment while gdb loads
+                await self._pausing.hold(holder, request.debugged)
             await line.send(ControlAnswer())
             async for message in line.messages():
                 if wire.load(Pause, message).paused:
