@@ -110,6 +110,17 @@ _BENCHES = [
         "--starts 5 --builds 0",
     ),
     Bench(
+        "replay",
+        [
+            Goal("3 standalone nodes, idle: virtual time", least=60),
+            Goal("3 standalone nodes, busy: virtual time"),
+            Goal("3 standalone nodes: start"),
+            Goal("a single image of 3 nodes, idle: virtual time"),
+            Goal("a single image of 3 nodes, busy: virtual time"),
+            Goal("a single image of 3 nodes: start"),
+        ],
+    ),
+    Bench(
         "recovery",
         [Goal("crash of a writing node, until the survivors' next write", most=1, of="ours")],
         "--cases writes",

@@ -27,6 +27,13 @@ A new `pytest` process starts a cluster from a cached root image, and runs one c
 also copies a root image. Rows for standalone nodes, if present, measure from the end of one test
 until each node of the next test has run a command. Those nodes boot during the previous test.""",
     ),
+    "replay": Method(
+        "Exact replay",
+        """
+The ratio of the idle and busy rows is the virtual time that a [replay](../docs/guide/replay.md)
+covers in one real second. Each busy node runs a shell loop that starts short programs. The baseline
+of a start is the same cluster in ordinary mode, which uses all CPUs of the host instead of one.""",
+    ),
     "recovery": Method(
         "Recovering from a crash",
         """
