@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Finds the race in server.py, which only a few seeds show.
 
-In a clone, run `make setup ALSO=test` and then `.venv/bin/pytest -n auto --ssi-seeds 40
+In a clone, run `make setup ALSO=test` and then `.venv/bin/pytest -n auto --ssi-seeds 100
 examples/replay`. docs/guide/replay.md describes what to do with a failing seed.
 """
 

@@ -14,7 +14,7 @@ from support.strangers import run_pytest, start_pytest
 pytestmark = [*CAN_REPLAY, pytest.mark.usefixtures("nothing_is_left")]
 
 HEAD = """
-import os, pathlib, pytest
+import os, time, pytest
 pytestmark = pytest.mark.ssi(1, separate=True, replay=True)
 """
 VERIFIED = f"""{HEAD}
@@ -52,8 +52,13 @@ def test_needs_two_faults(ssi_cluster):
 STOPPED = f"""{HEAD}
 def test_counts(ssi_cluster):
     [node] = ssi_cluster.nodes
-    with node.skewed(1000):
-        node.run("sh", "-c", "while sleep 1; do echo >>count; done")
+    def count():
+        with node.skewed(1000):
+            try:
+                node.run("sh", "-c", "while sleep 1; do echo >>count; done")
+            finally:
+                time.sleep(1)  # the test has ended by then
+    ssi_cluster.thread(count).join()
 """
 
 
@@ -118,7 +123,7 @@ def test_a_stopped_run_is_held_for_exec_and_gdb(stranger):
 
     assert 20.4 < read_clock() < 20.7
     assert stranger("exec", "1", "wc", "-l", "count") == "19 count\n"
-    assert "skew" in stranger("fault")
+    assert stranger("fault") == "node1: clock +1000s\n"
     stepping = "-ex", "break replay_enter_kernel", "-ex", "continue", "-ex", "backtrace"
     assert "in userspace" in stranger("gdb", "--lines", "1", "--", "-batch", *stepping)
     before_s = read_clock()

@@ -218,7 +218,7 @@ class Cluster:
             lines = self._conclude()
             if error and lines and not Cluster._plan:  # pytest's report has them
                 error.add_note(lines[0])
-            for task in () if error or self._timing.is_stopped else self._tasks:
+            for task in () if error or self._timing.is_interrupted else self._tasks:
                 task._raise_unseen()  # noqa: SLF001 - not public
         except BaseException as of_task:
             error = of_task

@@ -50,6 +50,11 @@ class Timing:
         """The digest of the run so far."""
         return None
 
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether the run has ended early, with the same error in all threads."""
+        return False
+
     def read(self) -> float:
         """Return the seconds since the cluster's start."""
         return self.clock.read() - self._began_s
@@ -96,6 +101,10 @@ class ReplayTiming(Timing):
     @property
     def digest(self) -> str | None:
         return self.clock.digest if self._origin else None
+
+    @property
+    def is_interrupted(self) -> bool:
+        return bool(self.clock.error)
 
     @contextlib.contextmanager
     def starting(self) -> Iterator[None]:

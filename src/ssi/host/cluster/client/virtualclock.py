@@ -15,6 +15,7 @@ import re
 import select
 import socket
 import threading
+import time
 import zlib
 from collections.abc import Callable, Collection
 from pathlib import Path
@@ -29,6 +30,8 @@ from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.replay.messages import PACKET, Advance, Reached
 from ssi.host.replay.settings import NEVER, SECOND, Replay, ReplayError
 
+UNWIND_S = 5.0
+"""How long the end of a run waits for its threads, in real time."""
 SHOWN_BYTES = 300
 """The trace has so much of each thing that the test sends."""
 
@@ -79,6 +82,7 @@ class VirtualClock(Clock):
         self._has_exited = False
         self._running = threading.current_thread()
         self._waiting: list[_Waiter] = []
+        self._threads: set[threading.Thread] = set()
         self._open: set[_Connection] = set()
         self._awaited = select.epoll()
         self._control = place.control.resolve()
@@ -110,6 +114,10 @@ class VirtualClock(Clock):
     def release(self) -> None:
         """End the run, and let this process use the cluster like any other client."""
         self._fail(NodeLost("the cluster runs only inside its `with` block"))
+        # The threads' clean-up must fail too, or it would change a cluster that is kept.
+        until_s = time.monotonic() + UNWIND_S
+        for thread in self._threads.copy() - {threading.current_thread()}:
+            thread.join(max(0, until_s - time.monotonic()))
         if replays.get(self._control) is self:
             del replays[self._control]
             gc.callbacks.remove(self._note_collection)
@@ -216,9 +224,11 @@ class VirtualClock(Clock):
             if not self.error:
                 with contextlib.suppress(BaseException):  # the waiting threads raise it
                     self._pass_turn()
+            self._threads.remove(waiter.thread)
 
         self.check_turn()
         self._waiting.append(waiter := _Waiter(threading.Thread(target=run, daemon=True), 0))
+        self._threads.add(waiter.thread)
         waiter.thread.start()
 
     # -- the other methods of Clock --------------------------------------------------------------
