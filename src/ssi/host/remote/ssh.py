@@ -50,6 +50,7 @@ SOURCES = (
     "host/net/*.py",
     "host/nodes/*.py",
     "host/qemu/*.py",
+    "host/replay/*.py",
     "host/uml/*.py",
     "host/build/__init__.py",
     "host/build/digest.py",
