@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from ssi.common.hostmessages import PROTOCOL_VERSION
 from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon
 
@@ -132,7 +133,7 @@ def test_who_has_no_key_is_refused(trio: Cluster, key: str, order: dict[str, Any
     [
         (
             {"version": 1},
-            "the peer speaks version 1 of the protocol, but this node speaks version 3",
+            f"version 1 of the protocol, but this node speaks version {PROTOCOL_VERSION}",
         ),
         (
             {"cluster": "other"},

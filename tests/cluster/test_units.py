@@ -90,12 +90,17 @@ def test_a_service_is_controlled_from_any_node(trio: Cluster) -> None:
     assert control(trio, "status one").status == 3
 
 
-def test_output_waits_for_a_syslog_that_starts_late(trio: Cluster) -> None:
-    write_unit(trio, "soon.service", "Type=oneshot", "ExecStart=/bin/echo before the syslog")
+def test_output_is_logged_without_a_syslog_daemon(trio: Cluster) -> None:
+    lines = "ExecStart=/bin/echo while it is away", r"ExecStart=/bin/echo \x01control"
+    write_unit(trio, "soon.service", "Type=oneshot", *lines)
     trio.node(1).wait_until("test", "-S", "/dev/log")
-    late = "cd /run/node; mv syslog late; systemctl start soon; sleep 1; mv late syslog"
-    trio.run(1, "sh", "-c", late)
-    wait_logged(trio, "soon", "soon: before the syslog")
+    trio.run(1, "mv", "/run/node/syslog", "/run/node/away")
+    try:
+        trio.run(1, "systemctl", "start", "soon")
+        wait_logged(trio, "soon", "node1 soon: while it is away")
+        wait_logged(trio, "soon", "node1 soon: ^Acontrol")
+    finally:
+        trio.run(1, "mv", "/run/node/away", "/run/node/syslog")
 
 
 def test_the_exit_statuses_are_systemds(trio: Cluster) -> None:

@@ -14,7 +14,7 @@ from ssi.common.nodes import MAX_NODE, NodeNumber
 from ssi.common.tagged import Tagged
 from ssi.common.wire import Record
 
-PROTOCOL_VERSION = 3
+PROTOCOL_VERSION = 4
 """The supervisor, the ramdisk and our programs in the root file system must agree on this number.
 
 HACKING.md says when to raise it.

@@ -105,6 +105,7 @@ PRODUCTS = (
     LAUNCHER,
     IO_PROXY,
     Product(HOMECOMING, _list_c("criu/homecoming criu/client"), STATIC),
+    Product("usr/lib/ssi/logger", _list_c("bin/logger"), STATIC),
     Product("usr/lib/ssi/enter", _list_c("criu/enter"), STATIC),
     Product("usr/lib/ssi/pager", _list_c("criu/pager criu/client criu/proc"), STATIC),
     Product("usr/bin/checkpoint", _list_c("bin/checkpoint bin/saved lib/local"), STATIC),

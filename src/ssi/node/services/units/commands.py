@@ -9,10 +9,8 @@ import os
 import secrets
 from collections.abc import Mapping, Sequence
 
-from ssi.common.tools import BIN
 from ssi.node.base import cgroups
 from ssi.node.base.marks import Mark
-from ssi.node.base.scripts import read_script
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.process.service.supervision import ServiceProcess, ServiceSupervisor
 from ssi.node.services.engine.rules import ExecLine
@@ -23,6 +21,7 @@ from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
 
 LOGGER = f"{PREFIX}log."
+LOGGER_PROGRAM = "/usr/lib/ssi/logger"
 
 Sockets = Sequence[tuple[str, int]]
 """The descriptors that a service gets from socket units, with their names."""
@@ -43,13 +42,11 @@ class UnitCommands:
 
     async def _open_log(self, unit: Unit, null: int) -> int:
         if self._log < 0:
-            argv = ["sh", "-c", read_script("log-unit.sh"), "logger", unit.tag[:255], BIN]
+            program = Program([LOGGER_PROGRAM, unit.tag], {})
             reading, self._log = os.pipe()
             try:
                 key = LOGGER + secrets.token_hex(8)
-                await self._supervisor.start(
-                    key, Program(argv, {"PATH": BIN}), [reading, null, null]
-                )
+                await self._supervisor.start(key, program, [reading, null, null])
             finally:
                 os.close(reading)
         return self._log
