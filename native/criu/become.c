@@ -35,9 +35,9 @@ static uint64_t put(struct become *be, const void *data, size_t size)
 	return place;
 }
 
-static long exec_ghost(struct become *be, char *const *words, const char *variable)
+static long exec_ghost(struct become *be, const char *program, char *const *words, const char *variable)
 {
-	const uint64_t path = put(be, GHOST_PROGRAM, sizeof(GHOST_PROGRAM));
+	const uint64_t path = put(be, program, strlen(program) + 1);
 	uint64_t variables[2] = { put(be, variable, strlen(variable) + 1) };
 	uint64_t arguments[GHOST_ARGS] = { 0 }, list, environment;
 
@@ -52,7 +52,7 @@ static long exec_ghost(struct become *be, char *const *words, const char *variab
 }
 
 /* Returns 0, or a negative errno; after an error the process is as before. */
-static long make_ghost(struct become *be, char *const *words, const char *variable)
+static long make_ghost(struct become *be, const char *program, char *const *words, const char *variable)
 {
 	long result = call(&be->traced, SYS_mmap, 0, BECOME_ROOM, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS,
 			   UINT64_MAX);
@@ -70,7 +70,7 @@ static long make_ghost(struct become *be, char *const *words, const char *variab
 			return result;
 		next = *end == ',' ? end : NULL;
 	}
-	return exec_ghost(be, words, variable);
+	return exec_ghost(be, program, words, variable);
 }
 
 /* Closes the descriptors that have moved with the body. The ghost of a stopped process does not run,
@@ -97,7 +97,7 @@ static void close_moved(pid_t pid, const char *variable)
 	end_calls(&ghost);
 }
 
-int become(pid_t pid, char *const *words, const char *variable)
+int become(pid_t pid, const char *program, char *const *words, const char *variable)
 {
 	struct become be = { .memory = open_proc(pid, "mem", O_RDWR) };
 	long result;
@@ -107,7 +107,7 @@ int become(pid_t pid, char *const *words, const char *variable)
 	/* Signals from now on are for the ghost, and the exec resets their handlers. */
 	result = begin_calls(&be.traced, pid, PTRACE_O_TRACEEXEC);
 	if (!result)
-		result = make_ghost(&be, words, variable);
+		result = make_ghost(&be, program, words, variable);
 	if (result)
 		end_calls(&be.traced);
 	else

@@ -9,9 +9,9 @@
 #include <sys/types.h>
 
 #pragma GCC visibility push(hidden)
-/* `words` are the ghost's arguments, up to a NULL. `variable` is the only environment variable:
- * SSI_KEPT=FD,...;SIGNAL,... Returns 0, or a negative errno. */
-int become(pid_t pid, char *const *words, const char *variable);
+/* `program` is the ghost, or leads to it, and `words` are its arguments, up to a NULL. `variable` is the only
+ * environment variable: SSI_KEPT=FD,...;SIGNAL,... Returns 0, or a negative errno. */
+int become(pid_t pid, const char *program, char *const *words, const char *variable);
 #pragma GCC visibility pop
 
 #endif

@@ -3,12 +3,15 @@
 #include "client.h"
 
 #include <errno.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/un.h>
 
 #include "../lib/closed.h"
+
+enum { AGAIN_MS = 200 };
 
 ssize_t receive_packet(int from, void *data, size_t room, int *fd)
 {
@@ -51,6 +54,13 @@ bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *
 		return false;
 	answer->size = receive_packet(daemon, &answer->packet, sizeof(answer->packet), &answer->fd);
 	return answer->size >= (ssize_t)sizeof(answer->packet.head);
+}
+
+uint32_t ask_until_answered(const char *id, uint32_t question, int32_t number, struct answer *answer)
+{
+	while (!ask_once(id, question, number, answer))
+		(void)poll(NULL, 0, AGAIN_MS);
+	return answer->packet.head.verdict;
 }
 
 bool notify_daemon(uint32_t question, int32_t number)

@@ -22,6 +22,10 @@ struct answer {
 };
 
 #define GHOST_PROGRAM "/usr/bin/onnode"
+#define HOMECOMING "/usr/lib/ssi/homecoming"
+/* The arguments with which homecoming becomes a ghost again: after a partial restore, and after a complete one. */
+#define HOMECOMING_FAILED "failed"
+#define HOMECOMING_RESTORED "restored"
 
 /* Enough for a ghost, with the two NULLs. */
 enum { GHOST_ARGS = 12 };
@@ -31,6 +35,8 @@ enum { GHOST_ARGS = 12 };
 ssize_t receive_packet(int from, void *data, size_t room, int *fd);
 /* Returns whether a daemon has answered; `id` may be NULL. */
 bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *answer);
+/* Asks until a daemon has answered; returns the verdict. */
+uint32_t ask_until_answered(const char *id, uint32_t question, int32_t number, struct answer *answer);
 /* Asks about this process's migration; returns whether a daemon has answered with MOVE_CONTINUE. */
 bool notify_daemon(uint32_t question, int32_t number);
 /*

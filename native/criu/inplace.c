@@ -165,6 +165,7 @@ int change_roles(void)
 		/* CRIU gets its own session: otherwise an unreaped CRIU would keep the PID of the
 		 * process taken here, even after the process has moved on. */
 		(void)setsid();
+		spare(getpid());
 		(void)sigprocmask(SIG_UNBLOCK, &child, NULL);
 		/* The task would wait for ever for a CRIU that has been killed. */
 		if (!notify_daemon(MOVE_CRIU, 0) || write(told[1], &byte, sizeof(byte)) < 0)

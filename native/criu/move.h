@@ -49,7 +49,7 @@ enum move_question {
 	MOVE_LOCK = 8,	       /* number: a process that waits for a lock of the restored process */
 	MOVE_BEGIN = 9,	       /* nothing has been done to the process yet; the answer has the connection */
 	MOVE_BACK = 10,	       /* the restore in a ghost's place has failed; the answer says how to
-				* become the ghost again */
+				* become the ghost again; number: 1 if the process was completely restored */
 	MOVE_KEPT = 11,	       /* number: a descriptor of the ghost; the answer has a duplicate */
 	MOVE_FROZEN = 12,      /* number: a process that is frozen; nothing is written yet */
 	MOVE_TERMINAL = 13,    /* number: a session; the answer has its terminal and foreground group */
@@ -64,6 +64,7 @@ enum move_verdict {
 	MOVE_REFUSED = 4,      /* there is no such descriptor */
 	MOVE_HOLD = 5,	       /* the process must not run without a decision: send HELD */
 	MOVE_PARENT_PROXY = 6, /* become the parent proxy again; the answer has its socket */
+	MOVE_TURN_BACK = 7,    /* turn the restored process back into the ghost that it was */
 };
 
 struct move_request {

@@ -8,7 +8,6 @@
  */
 #define _GNU_SOURCE
 #include <errno.h>
-#include <poll.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -63,8 +62,6 @@ struct plugin {
 
 extern struct plugin CR_PLUGIN_DESC;
 
-enum { AGAIN_MS = 200 };
-
 /* The held processes, each after its parent. */
 static pid_t *held;
 static size_t held_count;
@@ -93,9 +90,7 @@ static struct answer answer;
 /* Asks until a daemon has answered; returns the decision. */
 static uint32_t ask(uint32_t question, int number)
 {
-	while (!ask_once(getenv(MOVE_VARIABLE), question, number, &answer))
-		(void)poll(NULL, 0, AGAIN_MS);
-	return answer.packet.head.verdict;
+	return ask_until_answered(getenv(MOVE_VARIABLE), question, number, &answer);
 }
 
 /* -- leaving ---------------------------------------------------------------------------------- */
@@ -161,7 +156,7 @@ static int become_ghost(pid_t pid)
 
 	if (!variables || !words[0] || answer.packet.head.variables != 1)
 		return -EPROTO;
-	return become(pid, words, variables[0]);
+	return become(pid, GHOST_PROGRAM, words, variables[0]);
 }
 
 /* Carries out the decision for each descendant. Returns 0, or a negative errno. */
@@ -271,6 +266,8 @@ static void repeat_terminal_signals(void)
 /* CRIU calls this for each process, when all are restored. One decision applies to them all. */
 static int arrive(int pid)
 {
+	uint32_t verdict;
+
 	if (held)
 		return 0;
 	/* If CRIU dies, no process may run, because ssid has not decided yet. */
@@ -283,8 +280,12 @@ static int arrive(int pid)
 	/* After its decision, ssid may remove the images before the threads are released. */
 	load_waits();
 	load_cuts();
-	if (ask(MOVE_READY, pid) == MOVE_CONTINUE)
+	verdict = ask(MOVE_READY, pid);
+	if (verdict == MOVE_CONTINUE)
 		return 0;
+	/* The descendants die with CRIU. */
+	if (verdict == MOVE_TURN_BACK && turn_back(pid))
+		_exit(EXIT_FAILURE);
 	for (size_t i = 0; i < held_count; i++)
 		(void)kill(held[i], SIGKILL);
 	return 0;

@@ -3,18 +3,17 @@
 #include "recovery.h"
 
 #include <errno.h>
-#include <grp.h>
-#include <inttypes.h>
 #include <limits.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
+#include <sys/ptrace.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 
+#include "become.h"
 #include "client.h"
 #include "inplace.h"
 #include "proc.h"
@@ -32,68 +31,24 @@ static bool is_place(pid_t pid)
 	return place && strtol(place, NULL, DECIMAL) == pid;
 }
 
-/* Returns to the IDs, nice value and limits with which homecoming started (describe_user). */
-static bool take_user(const char *words)
-{
-	static gid_t groups[NGROUPS_MAX]; // NOLINT
-	uintmax_t numbers[3 + 2 * RLIM_NLIMITS];
-	size_t count = 0;
-	char *end;
-
-	for (size_t i = 0; i < sizeof(numbers) / sizeof(*numbers); i++, words = end) {
-		numbers[i] = strtoumax(words, &end, DECIMAL);
-		if (end == words)
-			return false;
-	}
-	for (; count < NGROUPS_MAX && *words; count++, words = end)
-		groups[count] = (gid_t)strtoumax(words, &end, DECIMAL);
-	for (int which = 0; which < RLIM_NLIMITS; which++) {
-		const struct rlimit limit = { numbers[3 + 2 * which], numbers[4 + 2 * which] };
-
-		(void)setrlimit((__rlimit_resource_t)which, &limit);
-	}
-	return !setpriority(PRIO_PROCESS, 0, (int)numbers[2] + PRIO_MIN) && !setgroups(count, groups) &&
-	       !setresgid((gid_t)numbers[1], (gid_t)numbers[1], (gid_t)numbers[1]) &&
-	       !setresuid((uid_t)numbers[0], (uid_t)numbers[0], (uid_t)numbers[0]);
-}
-
-/* Takes back the ghost's descriptors, of which ssid has duplicates. */
-static bool take_kept(const char *variable)
-{
-	static struct answer answer;
-	const char *next = strchr(variable, '=');
-
-	(void)close_range(0, UINT_MAX, 0);
-	while (next && next[1] && next[1] != ';') {
-		char *end;
-		const int fd = (int)strtol(next + 1, &end, DECIMAL);
-
-		if (!ask_once(getenv(MOVE_VARIABLE), MOVE_KEPT, fd, &answer) || answer.fd < 0)
-			return false;
-		if (answer.fd == fd ? fcntl(fd, F_SETFD, 0) : dup2(answer.fd, fd) < 0 || close(answer.fd))
-			return false;
-		next = *end == ',' ? end : NULL;
-	}
-	return true;
-}
-
-/* Turns the task back into the ghost, as the process stays on the source; returns on failure. */
+/* Has homecoming turn the task back into the ghost, as the process stays on the source; returns on failure. */
 static void be_ghost(void)
 {
-	static struct answer answer;
-	const char *user = getenv(MOVE_USER);
-	char *words[GHOST_ARGS], **variables;
+	char program[] = HOMECOMING, word[] = HOMECOMING_FAILED;
+	char *words[] = { program, getenv(MOVE_VARIABLE), word, NULL };
 
-	if (!user || !ask_once(getenv(MOVE_VARIABLE), MOVE_BACK, 0, &answer) ||
-	    answer.packet.head.verdict != MOVE_GHOST)
-		return;
-	variables = unpack_argv(&answer, words, GHOST_ARGS);
-	if (!variables || !variables[0] || !take_kept(variables[0]))
-		return;
 	/* Otherwise the body would get the signals that CRIU's helpers have caused. */
 	forget_child_signals();
-	if (!chdir("/") && take_user(user))
-		(void)execve(GHOST_PROGRAM, words, variables);
+	(void)execve(HOMECOMING, words, environ);
+}
+
+bool turn_back(pid_t pid)
+{
+	char program[] = HOMECOMING, word[] = HOMECOMING_RESTORED;
+	char *words[] = { program, getenv(MOVE_VARIABLE), word, NULL };
+
+	/* homecoming gets the ghost's descriptors from ssid. */
+	return !become(pid, HOMECOMING, words, "SSI_KEPT=;") && !ptrace(PTRACE_DETACH, pid, NULL, NULL);
 }
 
 /* Turns the task back into a parent proxy, which is a launcher (../launcher/launcher.c). */
@@ -119,8 +74,9 @@ static void __attribute__((destructor)) end(void)
 {
 	if (!is_place(getpid()))
 		return;
-	be_ghost();
-	if (!getenv(MOVE_USER))
+	if (getenv(MOVE_USER))
+		be_ghost();
+	else
 		be_parent_proxy();
 	(void)kill(getpid(), SIGKILL);
 }

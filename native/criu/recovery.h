@@ -8,6 +8,8 @@
 #pragma GCC visibility push(hidden)
 /* Makes a crash of the task count like any other failure. */
 void catch_faults(void);
+/* Turns a restored process, which CRIU still holds, back into its ghost. Returns false if it is still held. */
+bool turn_back(pid_t pid);
 /* Gives a task that has just reported a failure the time to recover. */
 CR_PLUGIN_HOOK__SPARE_TASK_t await_recovery;
 #pragma GCC visibility pop

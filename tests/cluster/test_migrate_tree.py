@@ -307,6 +307,24 @@ def test_a_descendant_gets_each_signal_of_its_home_while_it_returns(trio):
     job.finish(1)
 
 
+@pytest.mark.parametrize("point", ["arrival-called", "arrival-restored"])
+def test_a_descendant_keeps_its_signals_and_its_pipe_if_ssid_dies_while_it_returns(trio, point):
+    job = Desk(trio, 2)
+    # Of the tree, only the descendant has the pipe.
+    tree = f"echo $$ >first; {shlex.join(['python3', '-c', COUNTER])} & exec >/dev/null; wait"
+    job.detach(2, f"setsid sh -c {shlex.quote(tree)} </dev/null | cat; echo end")
+    wait_until(lambda: "ready" in job.run(2, "ls"), "the tree has started")
+    job.run(1, "migrate --tree 3 $(cat first)")
+    job.detach(2, shlex.join(["python3", "-c", SENDER]), "errors")
+    wait_until(lambda: "sends" in job.run(1, "ls"), "signals are sent")
+    set_fault(trio, 2, point)
+    assert job.try_run(3, "migrate --tree 2 $(cat first)").status == 1
+    wait_until(lambda: answers(trio, 2), "ssid is back")
+    job.run(1, "touch go")
+    wait_until(lambda: "end" in job.run(1, "cat out"), "the tree has ended")
+    assert job.run(1, "cat errors out") == "0 signals too many\nend\n"
+
+
 LISTENER = """
 import socket
 server = socket.create_server("socket", family=socket.AF_UNIX)

@@ -261,6 +261,7 @@ FAULTS = (
     "departure-done",
     "arrival-begun",
     "arrival-restoring",
+    "arrival-restored",
     "arrival-ready",
     "arrival-ended",
 )
@@ -275,8 +276,6 @@ def test_no_byte_is_lost_with_a_daemon(trio: Cluster, hop: str) -> None:
     if source != 1:
         assert pair.move("child", source)
     for fault in FAULTS:
-        if (hop, fault) == ("home", "arrival-restoring"):
-            continue  # its ghost has been given up by then: the process dies
         set_fault(trio, source if fault.startswith("departure") else target, fault)
         assert pair.move("child", target, by) or pair.move("child", target, by), fault
         assert pair.move("child", source, by), fault

@@ -12,7 +12,7 @@ import pytest
 
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import Cluster, kill_daemon, set_fault
+from support.clusters import Cluster, kill_daemon, run_in_ramdisk, set_fault
 from support.pairs import HEAD, Pair
 from support.relatives import PROGRAM, Parent, check_empty, check_stays, move
 
@@ -208,6 +208,97 @@ def test_criu_is_killed(trio: Cluster, parent: Parent) -> None:
         assert trio.try_run(3, "migrate", str(node), pid).status == 1
         assert trio.run(3, "where_pid", pid) == f"{source}\n"
         assert parent.ask("poll") == ["0", "0"]
+
+
+THREAD_AND_SIGNAL = """\
+import os, signal, threading, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGRTMIN])
+os.kill(os.getpid(), signal.SIGRTMIN)
+threading.Thread(target=time.sleep, args=[3600], daemon=True).start()
+"""
+
+
+def restart_daemon_at(cluster: Cluster, point: str, pid: str, node: int) -> None:
+    """Have the target's ssid die at a point of a migration, and check that the process stays."""
+    before = cluster.run(3, "where_pid", pid)
+    set_fault(cluster, node, point)
+    assert cluster.try_run(int(before), "migrate", str(node), pid).status == 1
+    cluster.node(node).wait_until("true")
+    assert cluster.run(3, "where_pid", pid) == before
+
+
+@pytest.mark.parametrize("point", ["arrival-called", "arrival-restoring", "arrival-restored"])
+def test_its_ghost_returns_after_a_restart_of_ssid(trio: Cluster, point: str) -> None:
+    # The process's pipes and parent must not depend on the ssid of node 1.
+    script = """
+        mkdir $0; cd $0
+        { echo one; until [ -e go ]; do sleep 0.2; done; echo two; } |
+            { python3 -c "$1"; echo $? >status; } 2>&1 | cat >out
+    """
+    program = f"{THREAD_AND_SIGNAL}\nfor _ in 1, 2: print(os.getpid(), input(), flush=True)\n"
+    program += "while signal.sigtimedwait([signal.SIGRTMIN], 0): print('signal')\nexit(7)"
+    start = 'setsid sh -c "$@" </dev/null >/dev/null 2>&1 &'
+    directory = f"/root/{point}"
+    trio.run(1, "sh", "-c", start, "sh", script, directory, program)
+    trio.node(1).wait_until("test", "-s", f"{directory}/out")
+    pid = trio.run(1, "cat", f"{directory}/out").split()[0]
+    move(trio, pid, 2)
+    for _ in range(2):
+        restart_daemon_at(trio, point, pid, 1)
+    trio.run(1, "touch", f"{directory}/go")
+    trio.node(1).wait_until("test", "-s", f"{directory}/status")
+    trio.node(1).wait_until("grep", "signal", f"{directory}/out")
+    said = trio.run(1, "sh", "-c", "cd $0; cat out status; rm -r $0", directory)
+    assert said.splitlines() == [f"{pid} one", f"{pid} two", "signal", "7"]
+    check_empty(trio)
+
+
+@pytest.mark.parametrize(
+    "parent", ["", USER, HEAVY], ids=["root", "nobody", "heavy"], indirect=True
+)
+def test_its_proxy_returns_after_a_restart_of_ssid(trio: Cluster, parent: Parent) -> None:
+    child = parent.fork()
+    move(trio, parent.pid, 2)
+    move(trio, child, 3)
+    for point in "arrival-called", "arrival-restoring", "arrival-restored":
+        restart_daemon_at(trio, point, child, 2)
+        assert parent.ask("poll") == ["0", "0"]
+    trio.run(3, "kill", "-STOP", child)
+    assert parent.wait(child) == signal.SIGSTOP << 8 | 0x7F
+    restart_daemon_at(trio, "arrival-restored", child, 2)
+    assert is_stopped(trio, 3, child)
+    trio.run(3, "kill", "-KILL", child)
+    wait_until(lambda: parent.wait(child) == signal.SIGKILL, "the parent hears of its death")
+
+
+HOLD = """\
+cd /run/ssi/public; rm -f fault.reached
+(until [ -e fault.reached ]; do sleep 0.1; done; touch /sysroot/root/held
+while [ -e /sysroot/root/held ]; do sleep 0.1; done
+echo >fault.reached) </dev/null >/dev/null 2>&1 &
+"""
+
+KILL_CRIU = """
+until [ -e /root/held ]; do sleep 0.1; done
+pid=$(grep -lx criu /run/ssi/proc/[0-9]*/comm | cut -d/ -f5)
+timeout -s KILL --foreground 1 sh -c "kill -9 $pid"; echo $?
+rm /root/held
+"""
+
+
+@pytest.mark.parametrize(
+    ("node", "other", "point"), [(1, 2, "arrival-ready"), (2, 1, "departure-ready")]
+)
+def test_root_cannot_kill_it_by_killing_criu(trio, parent, node, other, point) -> None:
+    """While the other node stands still at the point, the process would die with this CRIU."""
+    child = parent.fork()
+    move(trio, parent.pid, 2)
+    run_in_ramdisk(trio, other, HOLD)
+    set_fault(trio, other, f"{point} wait")
+    killing = trio.start(node, "env", "SSI_PROC=local", "sh", "-c", KILL_CRIU)
+    move(trio, child, 2)
+    assert killing.communicate()[0] == b"137\n"
+    assert parent.ask("poll") == ["0", "0"]
 
 
 @pytest.mark.slow

@@ -202,7 +202,7 @@ POINTS = [
     f"{whose}-{point}"
     for whose, points in {
         "departure": "begun dumped sent ready committed followed done",
-        "arrival": "begun called restoring ready ended",
+        "arrival": "begun called restoring restored ready ended",
     }.items()
     for point in points.split()
 ]

@@ -137,7 +137,7 @@ class Restored(Plugin):
     async def run(self, *, comes_home):
         await self.world.pause()
         if not self.lives or (comes_home and not await self.may_continue(Question.HOME)):
-            self.process.end()
+            await self._turn_back()
             return
         restorer = Plugin(Process(self.node), self.move)
         if await restorer.may_continue(Question.CRIU) and self.lives and self._fork_children():
@@ -172,14 +172,19 @@ class Restored(Plugin):
         for process in restorer.traced:
             UserProgram(process)
             process.received = set(images[process.pid].signals)
-        if await restorer.may_continue(Question.READY, self.process.pid):
+        verdict = (await restorer.ask(Question.READY, self.process.pid)).verdict
+        if verdict == Verdict.TURN_BACK and self.process.status is None:
+            again = Restored(self.process, self.move)
+            self.process.detach()
+            self.world.spawn(again._turn_back(was_restored=True))
+        elif verdict == Verdict.CONTINUE:
             for process in restorer.traced:
                 if images[process.pid].is_stopped:
                     process.stop()
                 process.detach()
 
-    async def _turn_back(self):
-        answer = await self.ask(Question.BACK)
+    async def _turn_back(self, *, was_restored=False):
+        answer = await self.ask(Question.BACK, int(was_restored))
         if answer.verdict == Verdict.GHOST:
             GhostProgram(self.process, int(answer.argv[1]))
         elif answer.verdict == Verdict.PARENT_PROXY:
@@ -321,7 +326,7 @@ class UsedFiles:
     list_left = find = returns_later(())
     close = check = wait = stay = follow = open_ports = returns_later(None)
     refuse = settle = settle_others = returns_later(None)
-    hold = expect = kill = returns(None)
+    hold = expect = kill = add = remove = returns(None)
     count_missing = returns(0)
     list_of = returns(NONE)
 
@@ -336,7 +341,7 @@ class SharedObjects:
     """The terminals, FIFOs and servers of process trees that have none."""
 
     save = returns_later(Objects())
-    hold_signals = hold_clients = open_gates = returns(None)
+    hold_signals = hold_clients = open_gates = reclaim_gates = returns(None)
     has_newcomer = returns_later(False)
     knows = returns(False)
     release = claim = close = returns_later(None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import errno
 from pathlib import Path
+from types import MappingProxyType
 
 from simulation.ghost import NO_COMMAND, GhostProgram
 from simulation.kernel import Process, Program, UserProgram, returns
@@ -73,6 +74,7 @@ class Client:
 
     on_change = returns(None)
     usage_of = returns(())
+    kept = MappingProxyType({})
 
     def __init__(self, ssid, _node=0, path=Path()):
         self.ssid, self._socket, self._launcher, self.pid = ssid, path.name, None, 0

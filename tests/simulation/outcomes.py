@@ -7,8 +7,6 @@ WAYS = {"away": (1, 2), "on": (2, 3), "home": (2, 1)}
 
 ALWAYS = dict.fromkeys(WAYS, MOVES)
 NEVER = dict.fromkeys(WAYS, STAYS)
-NOT_HOME = {**NEVER, "home": ENDS}
-"""Where it comes home its ghost has been given up by then."""
 AGAIN = {**ALWAYS, "away": STAYS}
 """Another node's daemon has asked for the move, and asks the next daemon again."""
 
@@ -21,9 +19,10 @@ POINTS = {
     "departure-followed": {"": ALWAYS, "criu": ALWAYS, "cut": ALWAYS},
     "departure-done": {"": ALWAYS, "criu": ALWAYS, "cut": ALWAYS},
     "arrival-begun": {"": NEVER, "cut": ALWAYS},
-    "arrival-called": {"": {"home": ENDS}, "criu": {"home": ENDS}, "cut": {"home": MOVES}},
+    "arrival-called": {"": {"home": STAYS}, "criu": {"home": ENDS}, "cut": {"home": MOVES}},
     "device-opening": {"": {"away": STAYS, "on": STAYS}},
-    "arrival-restoring": {"": NOT_HOME, "criu": NEVER, "cut": ALWAYS},
+    "arrival-restoring": {"": NEVER, "criu": NEVER, "cut": ALWAYS},
+    "arrival-restored": {"": NEVER, "cut": ALWAYS},
     "arrival-ready": {"": ALWAYS, "criu": dict.fromkeys(WAYS, ENDS), "cut": ALWAYS},
     "arrival-ended": {"": ALWAYS, "criu": dict.fromkeys(WAYS, ENDS), "cut": ALWAYS},
 }

@@ -31,6 +31,7 @@ class Story:
         self.statuses = collections.defaultdict(set)
         """The statuses that the parent of each process may hear."""
         self.must_end, self.requests = set(), []
+        self._has_lost_intermediate = False
 
     async def begin(self, *, by_onnode=False):
         await asyncio.sleep(1)
@@ -168,6 +169,7 @@ class Story:
     def kill_intermediate_ghost(self, _, node, __):
         process = node.processes.get(PID)
         if process and node is not self.home and process.program.name == "onnode":
+            self._has_lost_intermediate = True
             process.end()
 
     def kill_parent_proxy(self, _, node, number):
@@ -203,8 +205,8 @@ class Story:
             )
         assert not (running and pid in self.must_end), "the process has survived its end"
         allowed = set(self.statuses[pid])
-        # A node's death ends its process, and so may a restore in place whose ssid dies.
-        if world.crashes or (HOME in world.restarts if pid == PID else world.restarts):
+        # A child's status is lost if its parent's intermediate ghost and an ssid die together.
+        if world.crashes or (world.restarts and self._has_lost_intermediate and pid != PID):
             allowed.add(signal.SIGKILL)
         if not world.starts:
             allowed.add(NOT_STARTED)

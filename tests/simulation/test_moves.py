@@ -4,10 +4,13 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import functools
 import signal
 
 import pytest
 
+from simulation.criu import Criu
 from simulation.ghost import GhostProgram
 from simulation.kernel import PID, ROOT, STOPPED
 from simulation.outcomes import DEATHS, ENDS, HOME, MOVES, POINTS, SOURCE, STAYS, TARGET, WAYS
@@ -108,6 +111,18 @@ def test_a_move_home_succeeds_for_its_caller_although_the_homes_ssid_dies():
     run(play)
 
 
+def test_a_process_stays_if_its_writes_cannot_be_synced(monkeypatch):
+    async def fail(_):
+        raise OSError(errno.EIO, "Input/output error")
+
+    async def play(story, nodes):
+        assert "cannot be synced: Input/output error" in await story.move(PID, nodes[2])
+        await check_outcome(story, PID, STAYS, 1, 2)
+
+    monkeypatch.setattr(Criu, "sync_root", fail)
+    run(play)
+
+
 def test_a_repeated_request_that_a_remnant_passes_back_home_is_answered():
     async def play(story, nodes):
         await move(story, PID, 2)
@@ -119,7 +134,7 @@ def test_a_repeated_request_that_a_remnant_passes_back_home_is_answered():
     run(play)
 
 
-FAILURES = ["arrival-called criu", "arrival-restoring", "arrival-ready criu", "arrival-ended criu"]
+FAILURES = ["arrival-called criu", "arrival-ready criu", "arrival-ended criu"]
 
 
 @pytest.mark.parametrize(
@@ -135,6 +150,67 @@ def test_one_that_fails_to_come_to_its_parent_ends(source, node, fault):
         story.move(child, nodes[2], 2)
         await check_outcome(story, child, ENDS, source, 2)
         assert story.world.exits[child] == [signal.SIGKILL]
+
+    run(play)
+
+
+def list_steps(story, way):
+    """Return migrations, of which the last one takes the place of a ghost or child proxy."""
+    child = story.fork(PID)
+    steps = {
+        "home": [(PID, 2), (PID, 1)],
+        "from its home to its parent": [(PID, 2), (child, 2)],
+        "to its parent": [(PID, 2), (child, 3), (child, 2)],
+    }
+    return steps[way]
+
+
+IN_PLACE = ["home", "from its home to its parent", "to its parent"]
+
+
+@pytest.mark.parametrize("side", ["source", "target"])
+@pytest.mark.parametrize("way", IN_PLACE)
+def test_one_that_replaces_a_ghost_lives_whenever_ssid_dies(way, side):
+    has_died = True
+
+    async def play(effects, world):
+        nonlocal has_died
+        story = Story(world)
+        await story.begin()
+        *steps, (pid, target) = list_steps(story, way)
+        for step in steps:
+            await move(story, *step)
+        world.nodes[target if side == "target" else story.where(pid)].fuse = effects, False
+        story.move(pid, world.nodes[target])
+        await story.settle()
+        has_died = bool(world.restarts)
+        assert story.where(pid)
+        await move(story, pid, target)
+        await story.finish()
+
+    effects = 0
+    while has_died:
+        simulate(functools.partial(play, effects), effects)
+        effects += 1
+    assert effects > 5
+
+
+@pytest.mark.parametrize("way", IN_PLACE)
+def test_the_parent_hears_of_a_death_while_the_ghost_is_away(way):
+    async def play(story, nodes):
+        *steps, (pid, target) = list_steps(story, way)
+        for step in steps:
+            await move(story, *step)
+        frozen = nodes[story.where(pid)].processes[pid]
+
+        def kill(_):
+            frozen.end()
+            frozen.tracer.process.end()
+
+        nodes[target].faults["arrival-called"] = kill
+        set_fault(nodes[target], "arrival-restoring", "criu")
+        story.move(pid, nodes[target])
+        await check_outcome(story, pid, ENDS, 0, 0)
 
     run(play)
 
@@ -506,6 +582,22 @@ def test_a_home_that_reboots_during_a_move_finds_its_process(point):
         story.move(child, nodes[3])
         await story.settle()
         assert nodes[2].ssid.table.locator.find(child) == story.where(child) != 0
+
+    run(play)
+
+
+def test_a_process_is_found_while_its_node_is_slow_to_answer_its_new_home():
+    async def play(story, nodes):
+        await move(story, PID, 2)
+        child = story.fork(PID)
+        await move(story, child, 3)
+        nodes[2].crash(reboots=True)
+        await asyncio.sleep(1)
+        nodes[3].ssid.stall(4 * STARTS_S)
+        await nodes[2].changes.wait_for(lambda: nodes[2].ssid)
+        await asyncio.sleep(1)
+        ssid = nodes[2].ssid
+        assert await ssid.spawn(ssid.table.remote_calls.find(child)) == 3
 
     run(play)
 

@@ -273,7 +273,16 @@ class Ssid:
             self.cluster, self.ics, Client(self), IoProxy(self), None, self.kernel
         )
         self.table.locator.parent_proxies.devices_shown.set()
-        names = "pagers", "obstacles", "files", "relays", "locks", "connections", "device"
+        names = (
+            "pagers",
+            "obstacles",
+            "files",
+            "relays",
+            "locks",
+            "connections",
+            "device",
+            "shields",
+        )
         parts = dict.fromkeys(names, UsedFiles(self))
         dependencies = Dependencies(
             Criu(self), self.barrier, shared_objects=SharedObjects(self), **parts

@@ -23,6 +23,7 @@ from ssi.node.migration.move.imaging import Criu
 from ssi.node.migration.move.members import SetMembers
 from ssi.node.migration.move.moves import Moves
 from ssi.node.migration.move.pinning import Pinning
+from ssi.node.migration.move.shields import Shields
 from ssi.node.migration.obstacles.obstacles import Obstacles
 from ssi.node.migration.tree.sharedobjects import SharedObjects
 from ssi.node.objects.connections.connections import Connections
@@ -72,7 +73,7 @@ class ProcessSpace:
         self.connections = Connections(settings, cluster, self.rpc, ics)
         self.obstacles = Obstacles(self.locator, self.remote_calls, self.connections, ics)
         self.fifo_homes = FifoHomes(cluster)
-        self.shared_objects = SharedObjects(self.fifo_homes, self.io_proxy)
+        self.shared_objects = SharedObjects(self.fifo_homes, self.io_proxy, table.launcher)
         dependencies = Dependencies(
             Criu(),
             self._barrier,
@@ -84,6 +85,7 @@ class ProcessSpace:
             self.connections,
             device,
             self.shared_objects,
+            Shields(self.locator),
         )
         self._moves = Moves(table, dependencies, ics)
         self.departures = self._moves.departures

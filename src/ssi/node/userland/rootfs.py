@@ -7,7 +7,7 @@ import abc
 import os
 from pathlib import Path
 
-from ssi.node.base.libc import LIBC
+from ssi.node.base.libc import syscall
 from ssi.node.base.settings import IS_STANDALONE
 from ssi.node.base.smallfiles import closing_fd, read_record
 from ssi.node.base.waiting import by_own_thread
@@ -17,6 +17,8 @@ RootUsage = tuple[int, int, bool]
 """The free and the total KiB, and whether the file system is in recovery."""
 
 UNMOUNTED: RootUsage = 0, 0, False
+
+_SYS_SYNCFS = 306  # x86-64
 
 
 class RootFileSystem(abc.ABC):
@@ -33,7 +35,7 @@ class RootFileSystem(abc.ABC):
 
     @abc.abstractmethod
     async def hand_on_all(self) -> None:
-        """Let the other nodes find all of this node's changes even if it is lost."""
+        """Let the other nodes find all changes even if this node is lost; raises OSError."""
 
     @abc.abstractmethod
     def read_usage(self) -> RootUsage:
@@ -78,7 +80,7 @@ class _Own(RootFileSystem):
 
 def _sync() -> None:
     with closing_fd(os.open(SYSROOT, os.O_RDONLY | os.O_CLOEXEC)) as fd:
-        LIBC.syncfs(fd)
+        syscall(_SYS_SYNCFS, fd)
 
 
 def _measure_kib() -> tuple[int, int]:

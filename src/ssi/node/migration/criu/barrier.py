@@ -65,6 +65,7 @@ class Verdict(enum.IntEnum):
     REFUSED = 4
     HOLD = 5
     PARENT_PROXY = 6
+    TURN_BACK = 7
 
 
 class PluginAnswer(Value):

@@ -3,30 +3,26 @@
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
 import enum
 import json
 import logging
-import os
-from collections.abc import Awaitable, Collection, Sequence
+from collections.abc import Awaitable, Sequence
 from pathlib import Path
 
 from ssi.common import wire
-from ssi.node.base.smallfiles import read_text
+from ssi.node.base.smallfiles import read_line
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.watched import Watched, wait_first
 from ssi.node.migration.files.locks import Lock, Locks, find_waiting, list_takers
 from ssi.node.migration.move.imaging import Criu
+from ssi.node.migration.move.predecessor import Predecessor
 from ssi.node.migration.move.protocol import TargetOutcome, TargetStep
 from ssi.node.migration.move.spec import RemoteFile, Spec
 from ssi.node.migration.move.stages import Progress
 from ssi.node.migration.tree.sharedobjects import Copies
-from ssi.node.objects.relay.saved import pass_descriptors
 from ssi.node.process.files.processset import Scope
 from ssi.node.process.lifecycle.body import Body, BodyPhase
-from ssi.node.process.lifecycle.ghost import Ghost
-from ssi.node.process.lifecycle.parentproxy import ParentProxy
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.table.bodies import Bodies
 from ssi.node.process.table.kernel import LocalKernel
@@ -52,52 +48,13 @@ class ArrivalStage(enum.IntEnum):
     FAILED = enum.auto()
     """CRIU has exited."""
     REFUSED = enum.auto()
-    """The process resumes on the source."""
+    """The process resumes on the source, and the restore is to be undone."""
     BACK = enum.auto()
     """The restore has failed, and the process is about to become its ghost or proxy again."""
     CONTINUES = enum.auto()
     """ssid tells CRIU to let the process run."""
     ENDS = enum.auto()
     """ssid tells CRIU to kill the process."""
-
-
-@dataclasses.dataclass(slots=True, eq=False)
-class Predecessor:
-    """The local ghost or parent proxy that is to become the arriving process."""
-
-    ghost: Cell[Ghost] | None = None
-    """A ghost or child proxy in its earlier state, to which a failed restore returns."""
-    parent_proxy: Cell[ParentProxy] | None = None
-    kept: dict[int, int] = dataclasses.field(default_factory=dict)
-    """Duplicates of the ghost's descriptors."""
-    called: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
-    """Set when ssid knows the fork that the ghost leaves for other nodes' users, if any."""
-
-    def has(self, file: RemoteFile) -> bool:
-        """Return whether `kept` has a duplicate of the descriptor that `file` refers to."""
-        return self.ghost is not None and file.is_of(self.ghost.now) and file.fd in self.kept
-
-    def duplicate(self, files: Collection[RemoteFile], used: set[int], process: Watched) -> None:
-        """Duplicate the ghost's descriptors that are in `files` or in `used`; raises OSError."""
-        assert self.ghost
-        wanted = {one.fd for one in files if one.is_of(self.ghost.now)}
-        for fd in wanted | used:
-            try:
-                self.kept[fd] = process.take(fd)
-            except OSError:
-                if fd in wanted:
-                    raise
-
-    def refuse_descriptors(self, files: Collection[RemoteFile]) -> None:
-        """Forbid passing descriptors on the sockets that are relayed again after a failure."""
-        for file in files:
-            if file.relay and self.has(file):
-                pass_descriptors(self.kept[file.fd], passes=False)
-
-    def close(self) -> None:
-        for fd in self.kept.values():
-            os.close(fd)
-        self.kept.clear()
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -138,8 +95,8 @@ class Arrival(Progress):
     """Whether a pager fetches the memory of the process."""
     copies: Copies | None = None
     predecessor: Predecessor | None = None
-    ended: list[tuple[Predecessor, int]] = dataclasses.field(default_factory=list)
-    """The descendants' ghosts that had descriptors in use, each with its user ID."""
+    ended: list[Predecessor] = dataclasses.field(default_factory=list)
+    """The descendants' ghosts that had descriptors in use."""
     given_up: bool = False
     """Whether the ghost or parent proxy has been given up for the process."""
     restorer: Watched | None = None
@@ -151,6 +108,8 @@ class Arrival(Progress):
     """The source's first decision on the migration."""
     failure: Exception | None = None
     """Why the restore has failed."""
+    is_ready: bool = False
+    """Whether the record says that the process is restored, and waits for the decision."""
 
     @property
     def move(self) -> str:
@@ -191,13 +150,17 @@ class Arrival(Progress):
         return [lock for member in self.members for lock in member.spec.locks]
 
     @property
+    def ghosts(self) -> list[Predecessor]:
+        """The ghosts that the members replace, and that a failure brings back."""
+        return [one for one in (self.predecessor, *self.ended) if one and one.ghost]
+
+    @property
     def continues(self) -> bool:
         return self.step is TargetStep.CONTINUE
 
     def find_kept(self, file: RemoteFile) -> int | None:
         """Return ssid's duplicate of a file that a member's ghost has kept on this node."""
-        ghosts = filter(None, [self.predecessor, *(one for one, _ in self.ended)])
-        return next((one.kept[file.fd] for one in ghosts if one.has(file)), None)
+        return next((one.kept[file.fd] for one in self.ghosts if one.has(file)), None)
 
     def enter(self, step: TargetStep) -> None:
         self.step = step
@@ -266,12 +229,20 @@ class Arrival(Progress):
     def find(cls, calls: Criu, directory: Path) -> Arrival | None:
         """Return the arrival that an earlier ssid has saved, without its bodies."""
         try:
-            saved = json.loads(read_text(directory / RECORD))
+            saved = json.loads(read_line(directory / RECORD))
         except (OSError, ValueError):
             return None
         members = [Newcomer(wire.load(Spec, one)) for one in saved["specs"]]
         arrival = cls(calls, directory, saved["source"], members, Scope(saved["scope"]))
-        arrival.step = TargetStep.AWAIT_AGAIN
+        arrival.is_ready = saved["is_ready"]
+        if arrival.is_ready:
+            arrival.step = TargetStep.AWAIT_AGAIN
+        else:
+            arrival.step, arrival.failure = TargetStep.KILL, criu.CannotMove("ssid has restarted")
+            arrival.reach(ArrivalStage.REFUSED)
+        if saved["predecessor"]:
+            arrival.predecessor = Predecessor.load(saved["predecessor"])
+        arrival.ended = [Predecessor.load(one) for one in saved["ended"]]
         arrival.given_up = (directory / GIVEN_UP).exists()
         if saved["criu"]:
             arrival.restorer = calls.watch_again(*saved["criu"])
@@ -282,14 +253,19 @@ class Arrival(Progress):
             ]
         return arrival
 
-    def save(self, kernel: LocalKernel) -> None:
-        """Record for the next ssid that the process is ready."""
+    def save(self, kernel: LocalKernel, *, is_ready: bool) -> None:
+        """Record the arrival for the next ssid, which undoes it unless the process is ready."""
+        self.is_ready = is_ready
+        predecessor = self.predecessor
         specs = [member.spec for member in self.members]
         saved = {
             "source": self.source,
             "specs": specs,
             "criu": self.restorer,
             "scope": self.scope,
+            "is_ready": is_ready,
+            "predecessor": predecessor.dump() if predecessor and predecessor.ghost else None,
+            "ended": [one.dump() for one in self.ended],
         }
         kernel.write_line(self.directory / RECORD, wire.encode(saved))
 

@@ -42,11 +42,12 @@ from ssi.node.process.local.remedies import Remedy
 from ssi.node.process.table.bodies import FD_MASK
 from ssi.node.process.table.recovery import Recovered
 from ssi.node.process.wiring import ProcessTable
-from ssi.node.userland.launcher import LEADS, Program
+from ssi.node.userland.launcher import LEADS, Launcher, Program
 
 logger = logging.getLogger(__name__)
 
 CHILD_S = 3.0
+IN_PLACE_QUESTIONS = Question.HOME, Question.BACK, Question.KEPT
 
 
 class Arrivals:
@@ -57,7 +58,9 @@ class Arrivals:
 
     An arrival is saved before the source learns that the copy is ready, and the record stays until
     CRIU has the decision. The next ssid can thus await the decision on each saved arrival, and
-    abort all others. No arrival begins before the recovery is complete.
+    abort all others. An arrival that replaces ghosts is also saved before they are given
+    up, so that the next ssid can bring them back. No arrival begins before
+    the recovery is complete.
     """
 
     def __init__(self, table: ProcessTable, dependencies: Dependencies) -> None:
@@ -75,14 +78,16 @@ class Arrivals:
         self._barrier = dependencies.barrier
         self._pagers = dependencies.pagers
         self._shared_objects = dependencies.shared_objects
+        self._shields = dependencies.shields
         self._replacements = table.replacements
         self._descendants = Descendants(table, dependencies.criu)
-        self._in_place = InPlaceRestores(table.locator, dependencies)
+        self._in_place = InPlaceRestores(table, dependencies)
         self._reception = Reception(table.rpc, table.recovery, self._settle, self._end)
         self._tasks = Tasks()
         self._unrecorded: list[Path] = []
         """The directories of the previous ssid's arrivals that were not ready."""
         self._load()
+        table.recovery.on_restart.append(lambda: self._reclaim_descriptors(table.launcher))
         table.recovery.serve(
             messages.Arrive.answered_by(self._answer_arrive),
             messages.CheckArrival.answered_by(self._check_arrival),
@@ -103,8 +108,16 @@ class Arrivals:
             for member in arrival.members:
                 body = self._bodies.get(member.spec.ghost)
                 member.body = body if body and body.now.is_new else None
-            self._locator.begin_arrival(arrival.move, arrival.pids, is_ready=True)
+            self._locator.begin_arrival(arrival.move, arrival.pids, is_ready=arrival.is_ready)
+            if arrival.restorer and not arrival.restorer.ended.is_set():
+                self._shields.add(arrival.move, arrival.criu_pid)
+            self._in_place.resume(arrival)
             self._add(arrival)
+
+    def _reclaim_descriptors(self, launcher: Launcher) -> None:
+        for arrival in self._reception.all.values():
+            for ghost in arrival.ghosts:
+                ghost.reclaim(launcher)
 
     async def end_unrecorded(self) -> None:
         """Abort the previous ssid's arrivals that were not ready. The others wait meanwhile."""
@@ -198,10 +211,11 @@ class Arrivals:
             for member in arrival.pids:
                 stack.enter_context(self._criu.lifting_signal_limit(member, arrival.directory))
             await self._restore_with_children(arrival)
+        self._kernel.hit("arrival-restored", arrival.criu_pid)
         self._restore_unsaved(arrival)
         self._descendants.on_restored(arrival)
         self._relatives.restore_stops(pid, spec.children)
-        arrival.save(self._kernel)
+        arrival.save(self._kernel, is_ready=True)
         self._kernel.hit("arrival-ready", arrival.criu_pid)
 
     def _restore_unsaved(self, arrival: Arrival) -> None:
@@ -341,12 +355,12 @@ class Arrivals:
             # as it has the decision.
             self._tasks.spawn(self._send_runs(arrival))
             await asyncio.sleep(0)
+        else:
+            await self._in_place.undo(arrival)
         self._locator.end_transit(arrival.move)
-        if arrival.predecessor:
-            arrival.predecessor.close()
+        self._in_place.release(arrival)
         if continues:
-            for ended, _ in arrival.ended:
-                ended.close()
+            self._descendants.release(arrival)
             for body in arrival.bodies:
                 self._bodies.begin(body)
             await self._connections.begin(arrival.move)
@@ -362,6 +376,7 @@ class Arrivals:
             if not continues:
                 arrival.restorer.kill()
             await arrival.restorer.wait_end()
+        self._shields.remove(arrival.move)
         if continues:
             for pid in arrival.pids:
                 self._locator.notify_arrival(pid, arrival.source)
@@ -402,36 +417,44 @@ class Arrivals:
     async def _on_question(
         self, arrival: Arrival, question: Question, number: int, asker: int
     ) -> PluginAnswer:
+        if question == Question.READY:
+            return PluginAnswer(await self._await_decision(arrival))
+        if question in IN_PLACE_QUESTIONS and asker == arrival.pid:
+            return await self._in_place.on_question(arrival, question, number)
+        if arrival.stage >= ArrivalStage.REFUSED:
+            return PluginAnswer(Verdict.REFUSED)
         if arrival.copies and arrival.copies.knows(question, number):
             return await arrival.copies.answer(question, number, asker)
-        if question == Question.FORKED and arrival.stage < ArrivalStage.CONTINUES:
-            self._descendants.on_fork(arrival, asker)
-            return PluginAnswer(Verdict.CONTINUE)
         return await self._answer_plugin(arrival, question, number, asker)
+
+    async def _await_decision(self, arrival: Arrival) -> Verdict:
+        """Return what CRIU is to do with the restored process."""
+        arrival.reach(ArrivalStage.READY)
+        has_ghost = arrival.predecessor and arrival.predecessor.ghost
+        await arrival.wait(ArrivalStage.REFUSED if has_ghost else ArrivalStage.CONTINUES)
+        if arrival.stage == ArrivalStage.REFUSED:
+            return Verdict.TURN_BACK
+        continues = arrival.stage == ArrivalStage.CONTINUES and await arrival.has_locks()
+        return Verdict.CONTINUE if continues else Verdict.KILL
 
     async def _answer_plugin(
         self, arrival: Arrival, question: Question, number: int, asker: int
     ) -> PluginAnswer:
-        if question == Question.READY:
-            arrival.reach(ArrivalStage.READY)
-            await arrival.wait(ArrivalStage.CONTINUES)
-            continues = arrival.stage == ArrivalStage.CONTINUES and await arrival.has_locks()
-            return PluginAnswer(Verdict.CONTINUE if continues else Verdict.KILL)
-        if arrival.stage < ArrivalStage.CONTINUES:
-            if question == Question.CRIU and not arrival.restorer:
-                self._watch_restorer(arrival, asker)
-                # Before CRIU sets limits and timers of CPU time, which count from the usage.
-                self._kernel.raise_usage(arrival.pid, *arrival.spec.usage)
-                self._kernel.hit("arrival-restoring", asker)
-                return await self._enter_cgroup(arrival)
-            if question == Question.FILE:
-                return await self._give_file(arrival, number, asker)
-            if question == Question.LOCK:
-                arrival.takers.append(self._criu.watch(number))
-                return PluginAnswer(Verdict.CONTINUE)
-        if asker == arrival.pid:
-            return await self._in_place.on_question(arrival, question, number)
-        return PluginAnswer(Verdict.REFUSED)
+        if question == Question.CRIU and not arrival.restorer:
+            self._watch_restorer(arrival, asker)
+            # Before CRIU sets limits and timers of CPU time, which count from the usage.
+            self._kernel.raise_usage(arrival.pid, *arrival.spec.usage)
+            self._kernel.hit("arrival-restoring", asker)
+            return await self._enter_cgroup(arrival)
+        if question == Question.FILE:
+            return await self._give_file(arrival, number, asker)
+        if question == Question.FORKED:
+            self._descendants.on_fork(arrival, asker)
+        elif question == Question.LOCK:
+            arrival.takers.append(self._criu.watch(number))
+        else:
+            return PluginAnswer(Verdict.REFUSED)
+        return PluginAnswer(Verdict.CONTINUE)
 
     async def _enter_cgroup(self, arrival: Arrival) -> PluginAnswer:
         """Enter the unit's cgroup before the process has memory or descendants, so both count."""
@@ -462,8 +485,7 @@ class Arrivals:
 
     def _watch_restorer(self, arrival: Arrival, pid: int) -> None:
         arrival.restorer = restorer = self._criu.watch(pid)
-        if arrival.scope.has_descendants:  # so CRIU's own signals pass
-            self._shared_objects.hold_signals(arrival.move, [pid])
+        self._shields.add(arrival.move, pid)
 
         async def watch() -> None:
             await restorer.ended.wait()

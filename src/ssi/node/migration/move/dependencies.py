@@ -9,6 +9,7 @@ from ssi.node.migration.files.locks import Locks
 from ssi.node.migration.memory.pagers import Pagers
 from ssi.node.migration.move.descriptors import Files
 from ssi.node.migration.move.imaging import Criu
+from ssi.node.migration.move.shields import Shields
 from ssi.node.migration.obstacles.obstacles import Obstacles
 from ssi.node.migration.tree.sharedobjects import SharedObjects
 from ssi.node.objects.connections.connections import Connections
@@ -29,3 +30,4 @@ class Dependencies(Value):
     connections: Connections
     device: Device
     shared_objects: SharedObjects
+    shields: Shields

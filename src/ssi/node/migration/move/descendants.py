@@ -3,8 +3,8 @@
 
 CRIU forks these descendants, so they cannot replace their local ghosts, and the ghosts must exit
 first. Only members of the tree wait for a descendant, so no parent notices. If the migration fails,
-the descendants get replacement ghosts, as after a reboot of this node. Meanwhile, ssid keeps the
-ghosts' descriptors for the restored processes or the replacement ghosts.
+the descendants get replacement ghosts, as after a reboot of this node. Meanwhile, ssid and the
+launcher keep the ghosts' descriptors for the restored processes or the replacement ghosts.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.node.base.waiting import by_own_thread, wait_until
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.migration.move.arrival import Arrival, Newcomer, Predecessor
+from ssi.node.migration.move.arrival import Arrival, Newcomer
 from ssi.node.migration.move.imaging import Criu
+from ssi.node.migration.move.predecessor import Predecessor
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import BodyPhase, on_forked
 from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
@@ -53,6 +54,7 @@ class Descendants:
         ]
         for ghost, member in found:
             self._check_replaceable(ghost.now, member)
+        arrival.save(self._kernel, is_ready=False)  # the next ssid must replace these ghosts
         for ghost, member in found:
             try:
                 await self._take_descriptors(ghost, member, arrival)
@@ -105,10 +107,12 @@ class Descendants:
             return
         # A user must not get at the descriptors of a set-user-ID program.
         user, *others = set(self._kernel.read_caller(pid).uids)
-        ended = Predecessor(Cell(ghost.now))
-        arrival.ended.append((ended, 0 if others else user))
+        ended = Predecessor(Cell(ghost.now), user=0 if others else user)
+        arrival.ended.append(ended)
         with contextlib.closing(self._criu.watch(pid)) as process:
             ended.duplicate(arrival.files, used, process)
+        arrival.save(self._kernel, is_ready=False)
+        ended.entrust(self._table.launcher)
         ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, member.spec.left)
         if ghost.now.users.others:
             if ghost.now.held:
@@ -117,11 +121,18 @@ class Descendants:
 
     async def give_back(self, arrival: Arrival) -> None:
         """Recreate the ghosts with descriptors that a failed migration has killed."""
-        for ended, user in arrival.ended:
+        for ended in arrival.ended:
             assert ended.ghost
             ended.refuse_descriptors(arrival.files)
-            await self._table.replacements.replace(ended.ghost.now, user, ended.kept)
+            await self._table.replacements.replace(ended.ghost.now, ended.user, ended.kept)
+            ended.withdraw(self._table.launcher)
             await by_own_thread(ended.close)
+
+    def release(self, arrival: Arrival) -> None:
+        """Close the duplicates of the ghosts' descriptors, which the restored processes have."""
+        for ended in arrival.ended:
+            ended.withdraw(self._table.launcher)
+            ended.close()
 
     def on_fork(self, arrival: Arrival, pid: int) -> None:
         """Give a copy its CPU usage, from which its limits and timers will count."""

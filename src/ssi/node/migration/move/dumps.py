@@ -182,6 +182,7 @@ class Dumps:
         self._criu = dependencies.criu
         self._barrier = dependencies.barrier
         self._pagers = dependencies.pagers
+        self._shields = dependencies.shields
 
     async def make_ready(self, processes: ProcessSet) -> None:
         """Wait for the processes' missing pages and for an earlier CRIU; raises CannotMove."""
@@ -231,12 +232,15 @@ class Dumps:
             return await dump.on_question(question, number)
 
         self._barrier.moves[dump.directory.name] = on_question
+        if not dump.criu.ended.is_set():
+            self._shields.add(dump.directory.name, dump.criu.pid)
 
     async def end(self, dump: Dump) -> None:
         """Wait for CRIU to exit, and let the process resume if nothing else was decided."""
         dump.decide(STAYS)
         await dump.criu.wait_end()
         self._criu.reap(dump.criu.pid)
+        self._shields.remove(dump.directory.name)
         if dump.fate != Fate.GONE:
             self._criu.return_nices(dump.nices)
         del self._barrier.moves[dump.directory.name]

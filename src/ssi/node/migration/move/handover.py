@@ -114,7 +114,10 @@ class Handover:
         if departure.dump.mode == TransferMode.LATER:
             # From now on only the page server and the pager use the connection.
             connection.close()
-        await syncing
+        try:
+            await syncing
+        except OSError as error:
+            raise CannotMove(f"the root file system cannot be synced: {error.strerror}") from error
         if any(map(self._criu.has_events, watches, watches.values())):
             raise Changed(
                 "a file that the process watches with inotify changed during the migration",
@@ -224,8 +227,9 @@ class Handover:
         await self._bodies.report_groups(departure.first.pid)
         # A redirected ghost accepts no more reports from this node.
         first, bodies = departure.first, departure.bodies
+        redirected = [body for body in bodies if body.now.home != departure.target]
         await self._bodies.wait_for(
-            lambda: all(not body.now.reported or body.now.is_gone for body in bodies)
+            lambda: all(not body.now.reported or body.now.is_gone for body in redirected)
         )
         if not departure.goes_home and not departure.takes_place:
             await self._check_newcomers(departure)  # else a refusal would now kill the tree

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Restores an arriving process in the place of the local ghost or proxy that has its PID.
 
-That existing process becomes the restored process, or keeps its role if the restore fails.
+That existing process becomes the restored process, or keeps its role if the restore fails. A ghost
+also returns if the restored process is refused, or if ssid restarts.
 """
 
 from __future__ import annotations
@@ -17,15 +18,17 @@ from ssi.common.errors import SsiError
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict, make_criu, make_ghost
-from ssi.node.migration.criu.watched import Watched, wait_first
-from ssi.node.migration.move.arrival import Arrival, ArrivalStage, Predecessor
+from ssi.node.migration.criu.watched import Fate, Watched, wait_first
+from ssi.node.migration.move.arrival import Arrival, ArrivalStage
 from ssi.node.migration.move.dependencies import Dependencies
+from ssi.node.migration.move.predecessor import Predecessor
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import BodyPhase, on_drop
 from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.local.remedies import Remedy
-from ssi.node.process.table.location import Locator
+from ssi.node.process.table.recovery import Recovered
+from ssi.node.process.wiring import ProcessTable
 from ssi.node.userland.launcher import STAYS
 
 CHILD_SIGNAL = 1 << (signal.SIGCHLD - 1)
@@ -41,8 +44,10 @@ def describe_refusal(kind: GhostKind, node: int) -> str:
 class InPlaceRestores:
     """Turns this node's ghosts and proxies into arriving processes, and back after a failure."""
 
-    def __init__(self, locator: Locator, dependencies: Dependencies) -> None:
-        self._locator = locator
+    def __init__(self, table: ProcessTable, dependencies: Dependencies) -> None:
+        self._locator = locator = table.locator
+        self._launcher = table.launcher
+        self._recovery = table.recovery
         self._bodies = locator.bodies
         self._ghosts = locator.ghosts
         self._pagers = dependencies.pagers
@@ -93,15 +98,15 @@ class InPlaceRestores:
             self._kernel.group_of(ghost.now.pid),
             self._kernel.session_of(ghost.now.pid),
         )
-        was, was_stopped = Cell(life.make_again(ghost.now)), self._kernel.is_stopped(ghost.now.pid)
-        arrival.predecessor = predecessor = Predecessor(was)
+        was_stopped = self._kernel.is_stopped(ghost.now.pid)
+        predecessor = Predecessor(Cell(life.make_again(ghost.now)), was_stopped=was_stopped)
+        arrival.predecessor = predecessor
         watched = self._criu.watch(ghost.now.pid)
         try:
-            self._ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, spec.left)
-            # A ghost that only holds the PID since this node's reboot has lost its descriptors.
-            if ghost.now.has_descriptors:
-                predecessor.duplicate(arrival.files, ghost.now.users.kept, watched)
+            self._save_ghost(arrival, predecessor, ghost.now, watched)
             arrival.give_up()
+            self._ghosts.recalled.add(ghost.now.id)
+            self._ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, spec.left)
             if ghost.now.kind != GhostKind.GHOST:
                 arrival.first.body = self._bodies.expect_in_place(
                     arrival.first.make_body(self._bodies), ghost.now.pid
@@ -113,16 +118,44 @@ class InPlaceRestores:
             self._kernel.hit("arrival-called", ghost.now.pid)
             await arrival.wait_ready(watched.ended.wait(), self._locks)
         except (OSError, SsiError) as error:
-            await _await_failure(arrival, watched)
-            if arrival.stage == ArrivalStage.BACK:
-                await wait_first([self._wait_back(was, stopped=was_stopped), watched.ended.wait()])
-            elif arrival.given_up:
-                # The parent must see the process die.
-                watched.kill()
+            if not predecessor.called.is_set():
+                predecessor.is_settled = True
+                if arrival.given_up:  # the ghost has not obeyed
+                    watched.kill()
+            await self.undo(arrival)
             raise criu.CannotMove.after(f"the process {refusal}", error) from error
         finally:
             predecessor.called.set()
             watched.close()
+
+    def _save_ghost(
+        self, arrival: Arrival, predecessor: Predecessor, ghost: Ghost, watched: Watched
+    ) -> None:
+        """Save what this or a later ssid needs to bring the ghost back; raises OSError."""
+        # A ghost that only holds the PID since this node's reboot has lost its descriptors.
+        if ghost.has_descriptors:
+            users = ghost.users.move(arrival.source, self._locator.node, arrival.spec.left)
+            predecessor.duplicate(arrival.files, users.kept, watched)
+        arrival.save(self._kernel, is_ready=False)
+        predecessor.entrust(self._launcher)
+
+    def release(self, arrival: Arrival) -> None:
+        """Close the duplicates of the ghost's descriptors, and accept its body's reports."""
+        if (predecessor := arrival.predecessor) and predecessor.ghost:
+            predecessor.withdraw(self._launcher)
+            predecessor.close()
+            self._ghosts.recalled.discard(predecessor.ghost.now.id)
+            self._ghosts.changes.notify()
+
+    def resume(self, arrival: Arrival) -> None:
+        """Take over an arrival from the previous ssid, before its ghost can connect."""
+        if not (predecessor := arrival.predecessor) or not predecessor.ghost:
+            return
+        predecessor.called.set()
+        self._ghosts.recalled.add(predecessor.ghost.now.id)
+        fate = self._criu.find_fate(arrival.pid, predecessor.ghost.now.start_time)
+        if not arrival.is_ready and (fate is Fate.GHOST or not arrival.given_up):
+            self._restore_records(arrival, predecessor.ghost)
 
     def _check_ghost(self, arrival: Arrival, ghost: Ghost) -> None:
         """Raise CannotMove unless the ghost can become the arriving process."""
@@ -143,6 +176,32 @@ class InPlaceRestores:
             # The ghost becomes the process through a set-user-ID root program.
             raise criu.CannotMove(f"the process has no_new_privs set, so it {refusal}")
 
+    async def undo(self, arrival: Arrival) -> None:
+        """Turn the task back into the ghost that it was, if any. Kill it if that is impossible."""
+        predecessor, restorer = arrival.predecessor, arrival.restorer
+        if not predecessor or not predecessor.ghost or predecessor.is_settled:
+            return
+        predecessor.is_settled = True
+        if arrival.is_ready:
+            if restorer and restorer.ended.is_set():
+                return  # the restored process has died with CRIU
+            arrival.save(self._kernel, is_ready=False)
+        arrival.reach(ArrivalStage.REFUSED)
+        was = predecessor.ghost.now
+        with contextlib.closing(self._criu.watch_again(was.pid, was.start_time)) as task:
+            # CRIU notices at its next request, at the latest when the process is ready.
+            ends = [one.ended.wait() for one in (task, restorer) if one]
+            await wait_first(
+                [arrival.wait(ArrivalStage.BACK), *ends],
+                lambda: self._criu.spent(*arrival.pids, arrival.criu_pid),
+            )
+            await _await_failure(arrival, task)
+            if arrival.stage != ArrivalStage.BACK:
+                task.kill()  # the parent must see the process die
+            elif ghost := self._ghosts.get(was.id):
+                back = self._wait_back(ghost, stopped=predecessor.was_stopped)
+                await wait_first([back, task.ended.wait()])
+
     async def _wait_back(self, ghost: Cell[Ghost], *, stopped: bool) -> None:
         """Wait until the process is a ghost again; stop the ghost if `stopped`."""
         await self._ghosts.wait_for(lambda: ghost.now.is_settled)
@@ -151,36 +210,48 @@ class InPlaceRestores:
 
     async def on_question(self, arrival: Arrival, question: Question, number: int) -> PluginAnswer:
         """Answer a ghost or parent proxy that is to become the process, or has failed to."""
-        predecessor = arrival.predecessor
-        if (
-            question == Question.HOME and predecessor and not number
-        ):  # only `restart` may name a PID
+        if not (predecessor := arrival.predecessor) or arrival.stage >= ArrivalStage.CONTINUES:
+            return PluginAnswer(Verdict.REFUSED)
+        await self._recovery.wait(Recovered.PROCESSES)
+        if question == Question.HOME and not number:  # only `restart` may name a PID
             # A restore that failed before the fork's report would leave the fork behind.
             await predecessor.called.wait()
-            return make_criu(arrival.program, arrival.directory)
-        if question == Question.BACK and predecessor and arrival.stage < ArrivalStage.CONTINUES:
-            return await self._give_back(arrival, predecessor)
-        if question == Question.KEPT and predecessor and number in predecessor.kept:
+            if arrival.stage < ArrivalStage.REFUSED:
+                return make_criu(arrival.program, arrival.directory)
+        if question == Question.BACK:
+            return self._give_back(arrival, predecessor, was_restored=bool(number))
+        if question == Question.KEPT and number in predecessor.kept:
             return PluginAnswer(Verdict.CONTINUE, os.dup(predecessor.kept[number]))
         return PluginAnswer(Verdict.REFUSED)
 
-    async def _give_back(self, arrival: Arrival, predecessor: Predecessor) -> PluginAnswer:
-        """Return the answer that turns an unrestored process back into its ghost or proxy."""
+    def _give_back(
+        self, arrival: Arrival, predecessor: Predecessor, *, was_restored: bool
+    ) -> PluginAnswer:
+        """Return the answer that turns a task back into its ghost or proxy."""
         self._pagers.kill(arrival.move)
-        ghost = predecessor.ghost
-        if ghost:
-            self._ghosts.take_back(ghost)
-        if arrival.first.body:
-            self._bodies.apply(arrival.first.body, on_drop)
-            arrival.first.body = None
-        if ghost is None:
+        if (ghost := predecessor.ghost) is None:
             assert predecessor.parent_proxy
+            self._drop_body(arrival)
             listener = self._bodies.give_back(predecessor.parent_proxy)
             arrival.take_back()
             return PluginAnswer(Verdict.PARENT_PROXY, listener)
-        arrival.take_back()
+        self._restore_records(arrival, ghost)
         predecessor.refuse_descriptors(arrival.files)
-        return make_ghost(ghost.now.node, predecessor.kept)
+        # The process on the source still has the signals that CRIU has queued here.
+        pending = self._criu.list_pending(arrival.directory, arrival.pid) if was_restored else ()
+        return make_ghost(ghost.now.node, predecessor.kept, pending)
+
+    def _restore_records(self, arrival: Arrival, ghost: Cell[Ghost]) -> None:
+        """Replace the arriving body's record with the ghost's, unless that has been done."""
+        if arrival.given_up:
+            self._ghosts.take_back(ghost)
+        self._drop_body(arrival)
+        arrival.take_back()
+
+    def _drop_body(self, arrival: Arrival) -> None:
+        if arrival.first.body:
+            self._bodies.apply(arrival.first.body, on_drop)
+            arrival.first.body = None
 
     # -- a parent proxy --------------------------------------------------------------------------
 

@@ -26,11 +26,18 @@ class Moves:
         self.arrivals = Arrivals(table, dependencies)
         self.departures = Departures(table, dependencies, self.dumps, ics)
         self.checks = MoveChecks(table, dependencies, ics)
+        table.recovery.on_restart.append(
+            lambda: dependencies.shared_objects.reclaim_gates(self._recorded)
+        )
         table.recovery.chores[Recovered.ALL].append(self._undo_unrecorded)
+
+    @property
+    def _recorded(self) -> set[str]:
+        return self.arrivals.moves | self.departures.moves
 
     async def _undo_unrecorded(self) -> None:
         """Undo the previous ssid's unrecorded migrations: first the copies, then their sockets."""
         await self.arrivals.end_unrecorded()
-        recorded = self.arrivals.moves | self.departures.moves
+        recorded = self._recorded
         await self._dependencies.relays.settle_others(recorded)
         await self._dependencies.connections.settle_others(recorded)

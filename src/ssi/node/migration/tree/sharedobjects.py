@@ -13,7 +13,7 @@ import fcntl
 import logging
 import os
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from ssi.common import wire
@@ -33,6 +33,7 @@ from ssi.node.process.files.descriptors import flags_of
 from ssi.node.process.files.device import duplicated
 from ssi.node.process.files.processset import Holders, ProcessSet
 from ssi.node.userland import root
+from ssi.node.userland.launcher import Launcher
 from ssi.node.userland.rootfiles import identify, read_name
 
 logger = logging.getLogger(__name__)
@@ -159,10 +160,14 @@ class SharedObjects:
 
     make_copies = staticmethod(Copies)
 
-    def __init__(self, homes: FifoHomes, io_proxy: IoProxy) -> None:
+    def __init__(self, homes: FifoHomes, io_proxy: IoProxy, launcher: Launcher) -> None:
         self._homes = homes
         self._io_proxy = io_proxy
-        self._gates = Gates()
+        self._gates = Gates(launcher)
+
+    def reclaim_gates(self, moves: Collection[str]) -> None:
+        """Keep the previous ssid's gates closed if they belong to one of `moves`."""
+        self._gates.reclaim(moves)
 
     def open_gates(self, move: str) -> None:
         """Release all calls that wait for a migration."""

@@ -179,7 +179,7 @@ class RemoteCalls:
             return not ghosts.listing or self._locator.is_ghost(pid) or self._kernel.exists(pid)
 
         if origin_of(pid) == self._locator.node and not is_decided():
-            await ghosts.changes.wait_within(STARTS_S, is_decided)
+            await ghosts.changes.wait_for(is_decided)
 
     def _readdress(self, request: R, call: Call) -> R:
         """Readdress a request to a local body whose PID differs from its ghost's.

@@ -32,6 +32,7 @@ from ssi.node.process.lifecycle.body import BodyPhase
 from ssi.node.process.lifecycle.ghost import Ghost, GhostKind
 from ssi.node.process.lifecycle.orders import is_final
 from ssi.node.process.lifecycle.table import Cell
+from ssi.node.process.lifecycle.transit import Transit
 from ssi.node.process.lifecycle.users import Users
 from ssi.node.process.table.ghosts import STOPS_S
 from ssi.node.process.table.inquiries import NOBODY, Locate
@@ -391,6 +392,8 @@ class Relatives:
         parent, pid, status = request.parent, request.pid, request.status
         if settled := self._settled.get(parent):
             await settled.wait()
+        # An arriving child replaces its proxy, which returns if the migration fails.
+        await self.locator.locate(pid, Transit.RESTORING)
         if (ghost := self._ghosts.find(pid)) and ghost.now.stands_below(parent):
             self._kernel.raise_total(pid, request.usage)
             self._ghosts.apply(ghost, life.on_status, status)

@@ -282,4 +282,5 @@ class ServiceSupervisor:
 
     async def sync(self) -> None:
         """Write this node's changes to the disk, before another node learns that a job has run."""
-        await ROOT_FS.hand_on_all()
+        with surviving("sync the root file system"):
+            await ROOT_FS.hand_on_all()

@@ -81,6 +81,9 @@ class Ghosts(Driver[Ghost]):
         """The replacement ghosts whose exit does not mean that their bodies have exited."""
         self.listing: set[int] = set()
         """The nodes whose bodies are getting replacement ghosts. Their reports must wait."""
+        self.recalled: set[str] = set()
+        """The IDs of the ghosts that are becoming their bodies. Their bodies' reports must wait,
+        because the ghost returns if the migration fails."""
         self.on_orphan: Callable[[Cell[Ghost]], object] = lambda _: None
         """Called when the parent of a child proxy has exited."""
         self.on_doubt: Callable[[Cell[Ghost]], object] = lambda _: None
@@ -354,6 +357,7 @@ class Ghosts(Driver[Ghost]):
 
     async def _answer_state(self, request: messages.BodyChanged, call: Call) -> None:
         await self.wait_for(lambda: call.node not in self.listing)
+        await self.wait_for(lambda: request.id not in self.recalled)
         if ghost := self.get(request.id):
             # The body's node forgets a body that has exited, and would execute a repeated start.
             await self.locate(ghost.now.pid, Transit.STARTING)

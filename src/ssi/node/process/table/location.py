@@ -191,7 +191,7 @@ class Locator:
 
     @property
     def hidden(self) -> set[int]:
-        """The local processes that only represent a remote process, or keep its memory."""
+        """The local processes that only represent a remote process, or serve a migration."""
         return self.ghosts.pids | self.parent_proxies.pids | self.kept
 
     @property
