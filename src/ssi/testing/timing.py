@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, cast
 
 from ssi.common.errors import BuildError, SsiError, UsageError
 from ssi.host.cluster.client.clock import REAL, Clock, find_clock
-from ssi.host.replay.settings import Replay
+from ssi.host.replay.settings import Replay, read_spin_limit
 from ssi.testing.arguments import check_whole, refuse
 from ssi.testing.blocks import find_caller
 from ssi.testing.runs import (
@@ -89,6 +89,7 @@ class ReplayTiming(Timing):
 
     def __init__(self, seed: int | None, plan: Plan) -> None:
         super().__init__(plan.seed if seed is None else seed)
+        read_spin_limit()  # the supervisor would report a wrong value too late
         self._plan = plan
         self._origin = ""
         if plan.faults is not None:

@@ -3,14 +3,29 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 import zlib
 
-from ssi.common.errors import SsiError
+from ssi.common.errors import SsiError, UsageError
 from ssi.common.wire import Value
 
 SECOND = 10**9
 """Virtual time is counted in nanoseconds since 1970."""
 NEVER = 2**63 - 1
+
+
+SPIN_S = 10.0
+"""The CPU time for which a program may compute without a system call or a page fault."""
+
+
+def read_spin_limit() -> float:
+    """Return SSI_SPIN_SECONDS, or its default; raises UsageError."""
+    text = os.environ.get("SSI_SPIN_SECONDS") or str(SPIN_S)
+    with contextlib.suppress(ValueError):
+        if float(text) > 0:
+            return float(text)
+    raise UsageError(f"SSI_SPIN_SECONDS={text}: expected a positive number of seconds")
 
 
 class ReplayError(SsiError):

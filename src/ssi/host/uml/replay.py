@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-import os
 import select
 import signal
 import subprocess
@@ -17,7 +16,7 @@ from ssi.host.nodes.activity import Activity, Doing
 from ssi.host.nodes.node import Attachments, KernelEnds, VirtualNode, open_wires
 from ssi.host.nodes.specs import NodeSpec
 from ssi.host.processes import end_group
-from ssi.host.replay.settings import SECOND
+from ssi.host.replay.settings import SECOND, read_spin_limit
 from ssi.host.replay.simulation import Simulation
 from ssi.host.replay.slices import SliceChannel
 from ssi.host.uml.activity import read_activity
@@ -26,15 +25,7 @@ from ssi.host.uml.descriptors import FixedDescriptors
 from ssi.host.uml.notify import NotifySocket
 from ssi.host.uml.runner import make_environment, note_panic
 
-SPIN_S = 10.0
-"""The CPU time for which a program may compute without a system call or a page fault."""
 STALLED_SAMPLES = 10
-
-
-def _read_spin_limit() -> float:
-    with contextlib.suppress(ValueError):
-        return float(os.environ.get("SSI_SPIN_SECONDS", ""))
-    return SPIN_S
 
 
 class _SlicedKernel:
@@ -107,7 +98,7 @@ class _SlicedKernel:
         if self._progress[:2] != (state.now_ns, state.entries):
             self._progress, self._idle_samples = (state.now_ns, state.entries, activity.cpu_s), 0
         self._idle_samples = self._idle_samples + 1 if activity.doing is Doing.IDLE else 0
-        if activity.cpu_s - self._progress[2] >= (limit_s := _read_spin_limit()):
+        if activity.cpu_s - self._progress[2] >= (limit_s := read_spin_limit()):
             return (
                 f"{state.name_process()} on {self._name} has computed for {limit_s:g} s without a "
                 "system call. If it is waiting for another thread, it will spin for ever, because "
