@@ -40,15 +40,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _print_checks(checks: list[Check], *, shipped: bool) -> None:
+def render_checks(checks: list[Check], *, shipped: bool) -> str:
+    """Return the checks as text, grouped by what needs them."""
+    lines = []
     for need, head in (HEADS | {"build": FOR_DEBIAN} if shipped else HEADS).items():
         if group := [one for one in checks if one.need == need]:
-            print_line(head if need == "run" else f"\n{head}")
+            lines.append(head if need == "run" else f"\n{head}")
         for one in group:
             remedy = one.remedy and f" → {one.remedy}"
-            print_line(f"{one.state:8}  {one.name:22}  {one.found}{remedy}")
+            lines.append(f"{one.state:8}  {one.name:22}  {one.found}{remedy}")
     if commands := render_install(shipped=shipped):
-        print_line("\n".join(["", "To install the missing packages:", *commands]))
+        lines += ["", "To install the missing packages:", *commands]
+    return "\n".join(lines)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -58,5 +61,5 @@ def run(args: argparse.Namespace) -> int:
     if args.json:
         print_json(checks)
     else:
-        _print_checks(checks, shipped=shipped)
+        print_line(render_checks(checks, shipped=shipped))
     return int(any(check.state is Fulfillment.MISSING for check in checks))

@@ -13,7 +13,7 @@ import sys
 import warnings
 from collections.abc import Sequence
 
-from ssi.cli.output import finish_output
+from ssi.cli.output import finish_output, print_line
 from ssi.common.errors import SsiError, UsageError
 from ssi.host.paths import CLUSTER_CONFIG
 
@@ -70,6 +70,7 @@ GROUPS = {
     "this host": {
         "autostart": "start a cluster whenever this host boots",
         "doctor": "check whether this host can run clusters",
+        "bug-report": "write an archive with versions and logs for a bug report",
         "clean": "remove what crashed clusters have left behind",
         "completion": "print a completion script for a shell",
     },
@@ -100,6 +101,17 @@ class _WithoutVerbs(argparse.RawDescriptionHelpFormatter):
             super().add_argument(action)
 
 
+class _PrintVersions(argparse.Action):
+    """Prints the versions and exits, before argparse can miss the subcommand."""
+
+    def __call__(self, parser: argparse.ArgumentParser, *_: object, **__: object) -> None:
+        from ssi.host.versions import render_versions  # noqa: PLC0415 - it loads the build
+
+        print_line(render_versions(VERSION))
+        finish_output()
+        parser.exit()
+
+
 def _render_groups() -> str:
     lines = []
     for title, verbs in GROUPS.items():
@@ -122,7 +134,12 @@ def make_parser(only: str | None = None) -> argparse.ArgumentParser:
         epilog=_render_groups(),
         formatter_class=_WithoutVerbs,
     )
-    parser.add_argument("--version", action="version", version=f"ssi {VERSION}")
+    parser.add_argument(
+        "--version",
+        action=_PrintVersions,
+        nargs=0,
+        help="print the versions of ssi and of the programs that it patches",
+    )
     parser.add_argument(
         "-H", metavar="[USER@]HOST", help="run the subcommand on another machine, through ssh"
     )
