@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shutil
 from collections.abc import Iterator
@@ -20,11 +21,14 @@ from support.jobs import AWAIT, Desk
 from support.longjobs import COUNT, CountingJob
 from support.person import Person
 from support.programs import check_renumbered, install, list_missing_features
+from support.roots import make_sample
 
 COMMITS = ("91dd7fe5", "75db9b1")
 """The last commit on Linux 7.2, and the first whose clusters every later version opens."""
 
 BUILD_S = 1800
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(2 * BUILD_S)]
 
 SINCE_0F81BEBA = "origins trusted securebits changes"
 SINCE_91DD7FE5 = "gfs2 dentries device run pipes substitutes rebind room gates names transfers"
@@ -104,6 +108,62 @@ kill $!
 """
 
 
+WRITE_UNITS = """
+set -e
+cd /etc/systemd/system
+for name in on off hidden missed; do
+    printf '%s\\n' [Service] Type=oneshot "ExecStart=/bin/sh -c 'echo $name >>/root/ran'" \\
+        [Install] WantedBy=multi-user.target >$name.service
+done
+mv hidden.service /usr/lib/systemd/system
+timer() {
+    printf '%s\\n' [Timer] "OnCalendar=$1" Persistent=true [Install] WantedBy=timers.target \\
+        >missed.timer
+    systemctl daemon-reload
+}
+timer '*:*:0/2'
+systemctl enable on off hidden missed.timer
+systemctl disable off
+systemctl mask hidden
+systemctl start missed.timer
+until grep -qs missed /root/ran; do sleep 0.1; done
+systemctl stop missed.timer
+sleep 2
+# Only the stamp shows that the timer has missed this one time.
+timer "$(date '+%F %T')"
+rm /root/ran
+"""
+
+WRITE_SCRIPTS = """
+set -e
+mkdir -p /etc/systemd/system/multi-user.target.wants
+for name in made edited; do
+    printf '%s\\n' [Service] Type=oneshot "ExecStart=/bin/sh -c 'echo $name >>/root/ran'" \\
+        [Install] WantedBy=multi-user.target >/usr/lib/systemd/system/$name.service
+    ln -s /usr/lib/systemd/system/$name.service /etc/systemd/system/multi-user.target.wants
+done
+telinit q
+until [ "$(cat /root/ran | wc -l)" = 2 ]; do sleep 0.1; done 2>/dev/null
+sed -i '/^# Made by ssi/d; s/echo edited/echo mine/' /etc/init.d/edited
+rm /root/ran
+"""
+
+PROJECT = """\
+nodes = 2
+memory = "200M"
+swap = "32M"
+cpus = 1
+data = "64M"
+root = "image.tar"
+size = "1G"
+setup = "setup.sh"
+inputs = ["note"]
+volumes = [".:/src:ro"]
+"""
+
+MEMORY_KIB = "awk '/^MemTotal/ { print $2 }' /run/ssi/proc/meminfo"
+
+
 @pytest.fixture
 def older(person: Person, images: Images, request) -> Iterator[Ssi]:
     """`ssi` of a person who uses the older version, and has built its images."""
@@ -119,23 +179,26 @@ def older(person: Person, images: Images, request) -> Iterator[Ssi]:
     shutil.rmtree(top.parent)
 
 
+def upgrade(older: Ssi, person: Person, images: Images) -> Ssi:
+    """Replace the older version and its images in the same home; return the new command."""
+    older.try_("stop")
+    ssi = Ssi(Person(older.person.home, person.top, person.uid), images)
+    for directory in "cache/ssi/images", "run":
+        shutil.rmtree(ssi.person.home / directory)
+    make_home(ssi.person)
+    older.person = ssi.person  # the fixture stops what is left
+    return ssi
+
+
 @contextlib.contextmanager
 def upgraded(older: Ssi, person: Person, images: Images, *options: str) -> Iterator[Cluster]:
     """Stop the older version's cluster, and start it with this version."""
-    older("stop")
-    ssi = Ssi(Person(older.person.home.with_name("after"), person.top, person.uid), images)
-    make_home(ssi.person)
-    shutil.move(older.person.state, ssi.person.state)
-    ssi("start", "2", *options)
-    try:
-        yield Cluster(ssi, 10001, 2)
-    finally:
-        ssi("stop")
-        ssi("clean", "--kept")
+    ssi = upgrade(older, person, images)
+    ssi("start", *([] if "--again" in options else ["2"]), *options)
+    yield Cluster(ssi, 10001, 2)
+    ssi("stop")
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(2 * BUILD_S)
 @pytest.mark.parametrize("older", COMMITS, indirect=True)
 def test_what_it_has_kept_opens(older: Ssi, person: Person, images: Images, tmp_path: Path) -> None:
     older("start", "2")
@@ -149,8 +212,109 @@ def test_what_it_has_kept_opens(older: Ssi, person: Person, images: Images, tmp_
         assert said.splitlines() == [predict_readings()] * 2
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(2 * BUILD_S)
+def list_runs(cluster: Cluster) -> list[str]:
+    """Return the services that have run, once the boot is over."""
+    wait_until(
+        lambda: cluster.try_run(1, "systemctl", "is-system-running").out != "starting\n",
+        "the boot is over",
+    )
+    return sorted(cluster.try_run(1, "cat", "/root/ran").out.split())
+
+
+@pytest.mark.parametrize("older", ["fa0d57a"], indirect=True)
+def test_its_mirror_addresses_and_scripts_work(older: Ssi, person: Person, images: Images) -> None:
+    older("start", "3", "--disks", "2")
+    before = Cluster(older, 10001, 3)
+    address = "<cvip><ip_addr>192.168.50.201</ip_addr></cvip>"
+    before.run(1, "sh", "-c", 'echo "$0" >>/etc/cvip.conf; echo mirrored >/root/file', address)
+    before.run(1, "bash", "-c", WRITE_SCRIPTS)
+
+    ssi = upgrade(older, person, images)
+    ssi("start", "3", "--disks", "2")
+    after = Cluster(ssi, 10001, 3)
+    wait_until(lambda: "192.168.50.201" in after.run(2, "cluster", "-a"), "the address is served")
+    wait_until(lambda: len(list_runs(after)) >= 2, "the services have run")
+    assert list_runs(after) == ["made", "mine"]
+    wait_until(lambda: "whole" in after.run(3, "cluster", "disks"), "the mirror is whole")
+    after.crash(1)
+    assert after.run(3, "cat", "/root/file") == "mirrored\n"
+
+
+@pytest.mark.parametrize("older", ["91dd7fe5"], indirect=True)
+def test_its_disks_snapshots_and_options_open(older: Ssi, person: Person, images: Images) -> None:
+    def write(word: str) -> None:
+        for node in 1, 2:
+            before.run(node, "sh", "-c", f"echo {word} {node} | tee /data/file >/root/file")
+
+    def read() -> list[str]:
+        return [after.run(node, "cat", "/data/file", "/root/file") for node in (1, 2)]
+
+    older("start", "2", "--data", "64M", "--memory", "300M")
+    before = Cluster(older, 10001, 2)
+    write("saved")
+    older("snapshot", "save", "running")
+    write("last")
+
+    with upgraded(older, person, images, "--again") as after:
+        assert 250 << 10 < int(after.run(2, "sh", "-c", MEMORY_KIB)) <= 300 << 10
+        assert read() == ["last 1\nlast 2\n", "last 2\nlast 2\n"]
+        assert [one["name"] for one in after.ssi.json("snapshot", "ls")] == ["running"]
+        after.restore("running")
+        assert read() == ["saved 1\nsaved 2\n", "saved 2\nsaved 2\n"]
+        assert after.run(1, "bash", "-c", MIGRATE) == "2\n"
+
+
+@pytest.mark.parametrize("older", ["91dd7fe5"], indirect=True)
+def test_its_units_and_timers_continue(older: Ssi, person: Person, images: Images) -> None:
+    older("start", "2")
+    Cluster(older, 10001, 2).run(1, "bash", "-c", WRITE_UNITS)
+    with upgraded(older, person, images) as after:
+        states = after.try_run(2, "systemctl", "is-enabled", "on", "off", "hidden").out
+        assert states.split() == ["enabled", "disabled", "masked"]
+        wait_until(lambda: len(list_runs(after)) >= 2, "the services have run")
+        assert list_runs(after) == ["missed", "on"]
+
+
+@pytest.mark.parametrize("older", ["91dd7fe5"], indirect=True)
+def test_its_project_and_imported_root_open(older: Ssi, person: Person, images: Images) -> None:
+    home = older.person.home
+    shutil.copyfile(make_sample("busybox"), home / "image.tar")
+    (home / "note").write_text("from the host\n")
+    (home / "setup.sh").write_text("cp /src/note /root/prepared\n")
+    (home / "ssi.toml").write_text(PROJECT)
+    older("build", "root", "--from", "image.tar", "--size", "1G", "-o", "imported.img")
+    older("start")
+    older("exec", "2", "--", "sh", "-c", "echo written >/root/file")
+
+    ssi = upgrade(older, person, images)
+    assert ssi.json("start") == {"id": 10001, "nodes": [1, 2]}
+    said = ssi("exec", "1", "--", "cat", "/root/prepared", "/root/file", "/src/note")
+    assert said == "from the host\nwritten\nfrom the host\n"
+    ssi("stop")
+    ssi("start", "2", "--new", "--no-file", "-r", "imported.img")
+    assert ssi("exec", "1", "--", "onnode", "2", "clusternode_num") == "2\n"
+
+
+@pytest.mark.parametrize("older", ["0f81beba"], indirect=True)
+def test_its_cordons_stay(older: Ssi, person: Person, images: Images) -> None:
+    older("start", "2")
+    older("cordon", "2")
+    with upgraded(older, person, images) as after:
+        states = [json.loads(after.run(1, "cluster", "-V", node, "--json")) for node in "12"]
+        assert [one.get("cordon") for one in states] == [None, "cordoned"]
+
+
+@pytest.mark.parametrize("older", ["0f81beba"], indirect=True)
+def test_its_standalone_nodes_keep_their_disks(older: Ssi, person: Person, images: Images) -> None:
+    change = "hostname >/root/file; rm /etc/issue; cat /etc/machine-id"
+    older("start", "2", "--separate")
+    ids = [older("exec", node, "--", "sh", "-ec", change) for node in "12"]
+    with upgraded(older, person, images, "--again") as after:
+        check = "test ! -e /etc/issue; cat /root/file /etc/machine-id"
+        said = [after.run(node, "sh", "-ec", check) for node in (1, 2)]
+        assert said == [f"node1\n{ids[0]}", f"node2\n{ids[1]}"]
+
+
 @pytest.mark.parametrize("older", ["0f81beba"], indirect=True)
 def test_its_long_jobs_and_saved_trees_continue(older: Ssi, person: Person, images: Images) -> None:
     older("start", "2")
@@ -175,8 +339,6 @@ def test_its_long_jobs_and_saved_trees_continue(older: Ssi, person: Person, imag
             assert job.run(1, "grep -c beginning job/log") == "1\n"
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(2 * BUILD_S)
 @pytest.mark.parametrize("older", ["0f81beba"], indirect=True)
 def test_its_root_is_updated_for_a_given_ramdisk(
     older: Ssi, person: Person, images: Images
@@ -186,8 +348,6 @@ def test_its_root_is_updated_for_a_given_ramdisk(
         assert after.run(1, "bash", "-c", MIGRATE) == "2\n"
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(2 * BUILD_S)
 @pytest.mark.parametrize("older", ["75db9b1", "0f81beba"], indirect=True)
 def test_its_ramdisk_is_refused(older: Ssi, ssi: Ssi) -> None:
     ramdisk = older.person.home / "cache/ssi/images" / RAMDISK
@@ -196,8 +356,6 @@ def test_its_ramdisk_is_refused(older: Ssi, ssi: Ssi) -> None:
     assert "the ramdisk is from another version" in refused.err
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(2 * BUILD_S)
 @pytest.mark.parametrize("older", ["0f81beba"], indirect=True)
 @pytest.mark.parametrize("kind", [(), ("--separate",)], ids=["single", "standalone"])
 def test_its_root_is_refused_without_images_to_update_it(
@@ -209,8 +367,6 @@ def test_its_root_is_refused_without_images_to_update_it(
     assert "has the programs of another version" in refused.err
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(2 * BUILD_S)
 @pytest.mark.parametrize(
     ("older", "lacks"),
     [("0f81beba", SINCE_0F81BEBA), ("91dd7fe5", f"{SINCE_91DD7FE5} {SINCE_0F81BEBA}")],

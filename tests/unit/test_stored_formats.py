@@ -18,6 +18,7 @@ import pytest
 from ssi.common import wire
 from ssi.common.machine import ClusterConfig, Machine
 from ssi.host.cluster.spec import ClusterSpec
+from ssi.host.config import read_config
 from ssi.node.migration.checkpoint.saved import Source, receive_head
 from ssi.node.services.keepalive.record import parse_record, render_record
 from ssi.node.services.leveller.setting import Setting, parse_setting
@@ -72,6 +73,18 @@ def test_clustertab():
         1: MachineRow(1, "192.0.2.1", "52:54:00:00:00:01", "/dev/vda"),
         2: MachineRow(2, "192.0.2.2", "52:54:00:00:00:02"),
     }
+
+
+def test_ssiuml_conf(monkeypatch):
+    """A person writes this file. Commit 75db9b1 reads these values from it."""
+    monkeypatch.setenv("HOME", "/home/anna")
+    config = read_config(SAMPLES / "ssiuml.conf")
+    assert (config.kernel, config.ramdisk, config.root, len(config.notes)) == (
+        Path("/home/anna/linux/linux"),
+        Path("/srv/my images/initrd.img"),
+        SAMPLES / "images/root.img",
+        2,
+    )
 
 
 def test_leveller_setting():
