@@ -37,7 +37,7 @@ def install_wheel(work: Path, wheel: Path | None) -> Path:
     """Install the wheel, or a new one of this checkout; return the command `ssi`."""
     if not wheel:
         package = sys.executable, "-P", TOP / "tools/package.py", work, "--no-symbols"
-        time_command(package, TOP, {"PYTHONPATH": str(TOP / "src")})
+        time_command(package, TOP, {"PYTHONPATH": f"{TOP}/src:{TOP}"})
         [wheel] = work.glob("*.whl")
     subprocess.run([sys.executable, "-m", "venv", work / "venv"], check=True)
     subprocess.run([work / "venv/bin/pip", "-q", "install", wheel], check=True)

@@ -4,7 +4,7 @@
 The wheel contains a directory `ssi_home` that is laid out like a checkout. SSI_SHIPPED is a
 directory of prebuilt files to include, and SSI_PLATFORM is their platform; without them, the first
 start builds the files. SSI_SITE is the manual's site; without it, the wheel contains only the
-Markdown pages.
+Markdown pages. SSI_LICENCES is a directory with the licences of the prebuilt files.
 """
 
 from __future__ import annotations
@@ -37,6 +37,8 @@ class Hook(BuildHookInterface):  # type: ignore[misc]
                 build_data["shared_data"][str(file)] = f"share/doc/ssi/{name}"
         if site := os.environ.get("SSI_SITE"):
             build_data["shared_data"][site] = "share/doc/ssi/html"
+        if licences := os.environ.get("SSI_LICENCES"):
+            build_data["shared_data"][licences] = "share/doc/ssi/licences"
         xterm = top / "src/ssi/web/static/xterm"
         if not xterm.exists():
             # Everything except `ssi web` works without xterm.js.

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Make the wheel and the Debian package from the built images: `package.py DIRECTORY`.
 
-With --no-symbols after the directory, both lack the kernel's debug information.
+The kernels' debug information goes into a second wheel and a second Debian package, called ssi-dbg.
+With --no-symbols after the directory, these two are not made.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import tomllib
 from pathlib import Path
 
 import zstandard
+from tools.components import Contents
 
 from ssi.cli.build import building
 from ssi.cli.completion import render_script
@@ -31,6 +33,7 @@ from ssi.host.build.ext4 import MKE2FS
 from ssi.host.build.kernel import add_types
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import ensure, explain_stale
+from ssi.host.build.shipped import name_packed_symbols
 from ssi.host.drivers import DEFAULT, DRIVERS
 from ssi.host.nodes.backtrace import name_lines, name_symbols
 from ssi.host.nodes.driver import Driver
@@ -66,7 +69,7 @@ Section: admin
 Priority: optional
 Depends: libc6 (>= 2.{libc}), libslirp0 (>= 4.7), python3 (>= 3.11), python3-zstandard
 Recommends: {extras}
-Suggests: binutils, gdb, qemu-system-x86 (>= 1:7.2)
+Suggests: binutils, gdb, qemu-system-x86 (>= 1:7.2), ssi-dbg
 Description: single system image cluster for Linux, in user space
  ssi makes several Linux kernels behave as one machine, with one file system,
  one process table, and processes that migrate between nodes. It can also run
@@ -74,6 +77,39 @@ Description: single system image cluster for Linux, in user space
  nodes are User-Mode Linux kernels, which need neither root privileges nor KVM.
  .
  The manual is in /usr/share/doc/ssi/html/index.html.
+"""
+
+DEBUG_CONTROL = """\
+Package: ssi-dbg
+Version: {version}
+Architecture: amd64
+Maintainer: {maintainer}
+Installed-Size: {size}
+Section: debug
+Priority: optional
+Depends: ssi (= {version})
+Description: debug information for the kernels of ssi
+ With this package, "ssi gdb" shows the source lines, types and variables of a
+ node's kernel.
+"""
+
+DEBUG_PROJECT = """\
+[project]
+name = "ssi-dbg"
+version = "{version}"
+description = "Debug information for the kernels of ssi"
+readme.text = "With this package, `ssi gdb` shows the source lines and variables of a kernel."
+readme.content-type = "text/markdown"
+license = "GPL-2.0-only"
+requires-python = ">=3.11"
+dependencies = ["ssi=={version}"]
+
+[build-system]
+requires = ["hatchling>=1.27"]
+build-backend = "hatchling.build"
+
+[tool.hatch.build.targets.wheel]
+only-include = ["ssi_home"]
 """
 
 OVERRIDES = f"""\
@@ -89,7 +125,7 @@ ssi: embedded-javascript-library please use sphinx [usr/share/doc/ssi/html/_stat
 """
 
 CHANGELOG = """\
-ssi ({version}) unstable; urgency=medium
+{package} ({version}) unstable; urgency=medium
 
   * NEWS.md lists the changes.
 
@@ -122,20 +158,17 @@ def copy_program(name: str, shipped: Path) -> None:
             shutil.copy(path, libraries / soname)
 
 
-def copy_other_kernel(driver: Driver, shipped: Path, *, symbols: bool) -> None:
-    """Copy a further kernel if it is built. Its debug information has only functions and lines."""
+def copy_other_kernel(driver: Driver, shipped: Path) -> None:
+    """Copy a further kernel if it is built."""
     if explain_stale(artifact := plan_kernel(driver, BuildOptions())):
         print(f"warning: the packages lack the {artifact.name}", file=sys.stderr)
         return
     kernel = artifact.path
     shutil.copy(kernel, shipped)
     write(shipped / f"{kernel.name}.digest", digest_file(kernel))
-    if symbols:
-        packed = zstandard.compress(name_lines(kernel).read_bytes(), 9)
-        (shipped / f"{name_symbols(kernel).name}.zst").write_bytes(packed)
 
 
-def make_wheel(work: Path, *, symbols: bool) -> Path:
+def make_wheel(work: Path) -> Path:
     """Return the wheel, which has all files that need a compiler."""
     shipped, built = work / "shipped", find_artifacts()
     shipped.mkdir()
@@ -144,16 +177,9 @@ def make_wheel(work: Path, *, symbols: bool) -> Path:
             sys.exit("the images are missing: run `ssi build all`")
         shutil.copy(path, shipped)
         write(shipped / f"{path.name}.digest", digest_file(path))
-    if symbols and built.kernel:
-        with building() as report:
-            add_types(built.kernel, report)
-        path = name_symbols(built.kernel)
-        if not path.exists():
-            sys.exit("the kernel came without symbols: run `ssi build kernel --force`")
-        (shipped / f"{path.name}.zst").write_bytes(zstandard.compress(path.read_bytes(), 9))
     for driver in DRIVERS:
         if driver is not DEFAULT:
-            copy_other_kernel(driver, shipped, symbols=symbols)
+            copy_other_kernel(driver, shipped)
     for name in PROGRAMS:
         copy_program(name, shipped)
     for bundle in APT, MKE2FS, virtiofsd.BUNDLE:
@@ -164,7 +190,9 @@ def make_wheel(work: Path, *, symbols: bool) -> Path:
     site = work / "site"
     subprocess.run([sys.executable, "-P", TOP / "tools/build_manual.py", site], check=True)
     environment = {**os.environ, "SSI_SHIPPED": str(shipped), "SSI_PLATFORM": tag}
-    environment["SSI_SITE"] = str(site)
+    environment |= {"SSI_SITE": str(site), "SSI_LICENCES": str(work / "licences")}
+    with building() as report:
+        Contents(report).write_licences(work / "licences")
     subprocess.run([*PIP, "wheel", "--no-deps", "-w", work, TOP], env=environment, check=True)
     return next(work.glob("*.whl"))
 
@@ -193,34 +221,31 @@ def find_maintainer() -> str:
     return f"{os.environ.get('DEBFULLNAME', 'The SSI developers')} <{address}>"
 
 
-def write_documents(share: Path) -> None:
+def write_documents(share: Path, package: str) -> None:
     """Add the files that Debian's policy demands, and compress what it wants compressed."""
-    shutil.copy(TOP / "COPYING", share / "doc/ssi/copyright")
-    write(share / "lintian/overrides/ssi", OVERRIDES)
-    changelog, date = share / "doc/ssi/changelog", email.utils.formatdate(localtime=True)
-    write(changelog, CHANGELOG.format(**PROJECT, maintainer=find_maintainer(), date=date))
-    for path in changelog, *list_files(share / "man"):
+    changelog, date = share / "doc" / package / "changelog", email.utils.formatdate(localtime=True)
+    maintainer = find_maintainer()
+    write(changelog, CHANGELOG.format(**PROJECT, package=package, maintainer=maintainer, date=date))
+    shutil.copy(TOP / "COPYING", changelog.with_name("copyright"))
+    for path in changelog, *share.glob("man/*/*"):
         Path(f"{path}.gz").write_bytes(gzip.compress(path.read_bytes(), mtime=0))
         path.unlink()
 
 
-def write_control(tree: Path) -> None:
+def write_control(tree: Path, template: str, **fields: object) -> None:
     """Write the Debian control files for the finished tree."""
     files = [*list_files(tree)]
-    control = CONTROL.format(
-        **PROJECT,
-        maintainer=find_maintainer(),
-        libc=find_glibc(tree / LIBRARY / "ssi_home/shipped"),
-        extras=", ".join(one.name for one in read_packages(shipped=True) if one.need is Need.EXTRA),
-        size=sum(path.stat().st_size // 1024 + 1 for path in files),
-    )
+    size = sum(path.stat().st_size // 1024 + 1 for path in files)
+    control = template.format(**PROJECT, maintainer=find_maintainer(), size=size, **fields)
     sums = (
         f"{hashlib.md5(one.read_bytes()).hexdigest()}  {one.relative_to(tree)}\n" for one in files
     )
     write(tree / "DEBIAN/control", control)
     write(tree / "DEBIAN/md5sums", "".join(sums))
-    write(tree / "DEBIAN/postinst", f"#!/bin/sh\nset -e\npy3compile -p ssi /{LIBRARY}\n")
-    write(tree / "DEBIAN/prerm", "#!/bin/sh\nset -e\npy3clean -p ssi\n")
+
+
+def pack_deb(tree: Path, target: Path) -> None:
+    subprocess.run(["dpkg-deb", "--root-owner-group", "-z1", "--build", tree, target], check=True)
 
 
 def make_deb(wheel: Path, tree: Path, target: Path) -> None:
@@ -233,19 +258,53 @@ def make_deb(wheel: Path, tree: Path, target: Path) -> None:
     write(share / "zsh/vendor-completions/_ssi", render_script("zsh"))
     # For `import ssi.testing` and the examples.
     write(tree / "usr/lib/python3/dist-packages/ssi.pth", f"/{LIBRARY}/ssi_home/src\n")
-    write_documents(share)
-    write_control(tree)
-    subprocess.run(["dpkg-deb", "--root-owner-group", "-z1", "--build", tree, target], check=True)
+    write(share / "lintian/overrides/ssi", OVERRIDES)
+    write_documents(share, "ssi")
+    extras = (one.name for one in read_packages(shipped=True) if one.need is Need.EXTRA)
+    libc = find_glibc(tree / LIBRARY / "ssi_home/shipped")
+    write_control(tree, CONTROL, libc=libc, extras=", ".join(extras))
+    write(tree / "DEBIAN/postinst", f"#!/bin/sh\nset -e\npy3compile -p ssi /{LIBRARY}\n")
+    write(tree / "DEBIAN/prerm", "#!/bin/sh\nset -e\npy3clean -p ssi\n")
+    pack_deb(tree, target)
+
+
+def pack_symbols(home: Path) -> None:
+    """Write the kernels' debug information. That of further kernels lacks the types."""
+    for driver in DRIVERS:
+        if explain_stale(artifact := plan_kernel(driver, BuildOptions())):
+            continue
+        if driver is DEFAULT:
+            with building() as report:
+                add_types(artifact.path, report)
+        symbols = (name_symbols if driver is DEFAULT else name_lines)(artifact.path)
+        if not symbols.exists():
+            sys.exit("the kernel came without symbols: run `ssi build kernel --force`")
+        packed = home / name_packed_symbols(digest_file(artifact.path)).relative_to(TOP)
+        packed.parent.mkdir(parents=True, exist_ok=True)
+        packed.write_bytes(zstandard.compress(symbols.read_bytes(), 9))
+
+
+def make_debug_packages(tree: Path, target: Path) -> None:
+    """Make the wheel and the Debian package of ssi-dbg in the directory `target`."""
+    pack_symbols(tree / LIBRARY / "ssi_home")
+    write(project := tree / LIBRARY / "pyproject.toml", DEBUG_PROJECT.format(**PROJECT))
+    subprocess.run([*PIP, "wheel", "--no-deps", "-w", target, project.parent], check=True)
+    project.unlink()
+    write_documents(tree / "usr/share", "ssi-dbg")
+    write_control(tree, DEBUG_CONTROL)
+    pack_deb(tree, target)
 
 
 def main(target: Path, *, symbols: bool) -> None:
-    """Make both packages."""
+    """Make all packages."""
     os.umask(0o022)
     target.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as directory:
-        wheel = make_wheel(Path(directory), symbols=symbols)
+        wheel = make_wheel(Path(directory))
         print(shutil.copy(wheel, target))
         make_deb(wheel, Path(directory) / "tree", target)
+        if symbols:
+            make_debug_packages(Path(directory) / "debug", target)
 
 
 if __name__ == "__main__":

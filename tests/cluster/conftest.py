@@ -151,7 +151,7 @@ def stranger(builder, tmp_path_factory):
     for argv in (
         [
             "env",
-            f"PYTHONPATH={TOP}/src",
+            f"PYTHONPATH={TOP}/src:{TOP}",
             sys.executable,
             "-P",
             TOP / "tools/package.py",

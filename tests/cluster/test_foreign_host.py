@@ -33,7 +33,7 @@ MOST_CACHED = 3 << 30
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory):
     directory = tmp_path_factory.mktemp("packages")
-    python = "env", f"PYTHONPATH={TOP}/src", sys.executable, "-P"
+    python = "env", f"PYTHONPATH={TOP}/src:{TOP}", sys.executable, "-P"
     subprocess.run([*python, TOP / "tools/package.py", directory, "--no-symbols"], check=True)
     return directory
 

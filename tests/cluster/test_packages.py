@@ -3,24 +3,34 @@
 
 from __future__ import annotations
 
+import os
 import pwd
 import re
 import shutil
 import subprocess
+import zipfile
 from pathlib import Path
 
 import pytest
 
 from ssi.host.paths import TOP
 from support.clusters import Images, Ssi, make_home, started
+from support.howto import Numbers
 from support.person import Person
 from support.servers import serving
+from support.terminal import ASKS, TAKEN, Terminal
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
+
+STEP = re.compile(r"^(?:\$|node1#) (.*)\n((?:(?!\$|node1#).*\n)*)", re.MULTILINE)
+"""A command of the README's session, and its output."""
 
 
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The files of `make package`, or those of `make release`, which sets the variable."""
+    if given := os.environ.get("TEST_PACKAGES"):
+        return Path(given).absolute()
     directory = tmp_path_factory.mktemp("packages")
     subprocess.run(["make", "-C", TOP, "package", f"DIST={directory}"], check=True)
     return directory
@@ -44,9 +54,10 @@ def make_stranger(person: Person, name: str, top: str) -> Person:
     return stranger
 
 
-def install_by_pip(stranger: Person, source: str | Path) -> None:
-    subprocess.run(["/usr/bin/python3", "-m", "venv", stranger.top], check=True)
-    subprocess.run([stranger.top / "bin/pip", "-q", "install", source], check=True)
+def install_by_pip(stranger: Person, *sources: str | Path) -> None:
+    if not (stranger.top / "bin/pip").exists():
+        subprocess.run(["/usr/bin/python3", "-m", "venv", stranger.top], check=True)
+    subprocess.run([stranger.top / "bin/pip", "-q", "install", *sources], check=True)
 
 
 def hide_compilers(stranger: Person) -> None:
@@ -54,12 +65,16 @@ def hide_compilers(stranger: Person) -> None:
         (stranger.top / "bin" / name).symlink_to("/bin/false")
 
 
-def start_two(stranger: Person, images: Images) -> str:
-    """Run a command across two nodes; return the words of `ssi start`."""
+def give_home(stranger: Person) -> None:
     if stranger.uid:
         subprocess.run(
             ["chown", "-hR", f"{pwd.getpwuid(stranger.uid).pw_name}:", stranger.home], check=True
         )
+
+
+def start_two(stranger: Person, images: Images) -> str:
+    """Run a command across two nodes; return the words of `ssi start`."""
+    give_home(stranger)
     assert list(stranger.top.rglob("static/xterm/xterm.js"))
     assert list(stranger.top.glob("share/man/man1/ssi-start.1*"))
     ssi = Ssi(stranger, images)
@@ -73,16 +88,92 @@ def start_two(stranger: Person, images: Images) -> str:
     return begun.err
 
 
+def install_wheel(person, packages, _):
+    stranger = make_stranger(person, "wheel", "venv")
+    install_by_pip(stranger, *packages.glob("ssi-*.whl"), "pytest")
+    hide_compilers(stranger)
+    return stranger, [], lambda: install_by_pip(stranger, *packages.glob("ssi_dbg-*.whl"))
+
+
+def install_deb(person, packages, _):
+    """Unpack the package into the user's home, with a Python that looks there as in /usr."""
+    stranger = make_stranger(person, "deb", "deb/usr")
+    root = stranger.top.parent
+
+    def unpack(name):
+        subprocess.run(["dpkg-deb", "-x", *packages.glob(f"{name}_*.deb"), root], check=True)
+
+    unpack("ssi")
+    venv = "/usr/bin/python3", "-m", "venv", "--system-site-packages", stranger.top
+    subprocess.run(venv, check=True)
+    install_by_pip(stranger, "--ignore-installed", "pytest")
+    [site] = stranger.top.glob("lib/python3.*/site-packages")
+    path = (stranger.top / "lib/python3/dist-packages/ssi.pth").read_text()
+    (site / "ssi.pth").write_text(f"{root}{path}")
+    hide_compilers(stranger)
+    return stranger, ["-p", "ssi.testing.plugin"], lambda: unpack("ssi-dbg")
+
+
+def install_source(person, packages, monkeypatch):
+    """`make package` makes no source archive, so pip may have to make one of the last commit."""
+    stranger = make_stranger(person, "source", "venv")
+    source = next(packages.glob("ssi-*[0-9].tar.gz"), f"git+file://{TOP}")
+    install_by_pip(stranger, source, "pytest")
+    images = shutil.copytree(
+        packages / "images", stranger.home / "images", ignore=shutil.ignore_patterns("sources")
+    )
+    environment = {**stranger.environment, "SSI_IMAGES": str(images)}
+    monkeypatch.setattr(Stranger, "environment", environment)
+    return stranger, [], lambda: None
+
+
+def type_session(stranger, session):
+    """Type the commands of a console session, and compare what they print."""
+    numbers = Numbers()
+    terminal = Terminal(stranger, "env", "PS1=$ ", "HISTFILE=", "bash", "--norc", "--noprofile")
+    for command, printed in STEP.findall(session):
+        terminal.expect(ASKS)
+        terminal.type(f"{numbers.put(command)}\r")
+        terminal.expect(TAKEN)
+        expected = [line for line in printed.splitlines() if line != "..."]
+        if expected:
+            terminal.expect(f"(?={ASKS})", timeout_s=1000)
+            lines = re.sub(r"\x1b\[[0-9;?]*\w", "", terminal.before).splitlines()
+            assert numbers.match_all(expected, lines, alone=False), (command, lines)
+    terminal.type("exit\rexit\r")
+
+
+@pytest.mark.parametrize("install", [install_wheel, install_deb, install_source])
+def test_the_examples_of_the_readme_work(person, images, packages, monkeypatch, install):
+    examples = dict(re.findall(r"```(\w+)\n(.*?)```", (TOP / "README.md").read_text(), re.S))
+    stranger, options, add_symbols = install(person, packages, monkeypatch)
+    (stranger.home / "test_it.py").write_text(examples["python"])
+    give_home(stranger)
+    ssi = Ssi(stranger, images)
+    try:
+        type_session(stranger, examples["console"])
+        add_symbols()
+        assert '= "swapper' in ssi("gdb", "1", "--", "-batch", "-ex", "p init_task.comm")
+    finally:
+        ssi.try_("stop")
+    tests = stranger.start(["pytest", *options, "test_it.py"], stdout=subprocess.PIPE, text=True)
+    said = tests.communicate()[0]
+    assert "= 1 passed" in said, said
+    shutil.rmtree(stranger.home)
+
+
 def test_packages_need_no_compiler_and_share_their_images(
     person: Person, images: Images, packages: Path
 ) -> None:
     by_pip = make_stranger(person, "stranger", "venv")
-    install_by_pip(by_pip, next(packages.glob("*.whl")))
+    install_by_pip(by_pip, next(packages.glob("ssi-*.whl")))
     hide_compilers(by_pip)
     assert "write the root image" in start_two(by_pip, images)
     shutil.rmtree(by_pip.top)
     by_apt = make_stranger(person, "stranger", "deb/usr")
-    subprocess.run(["dpkg-deb", "-x", next(packages.glob("*.deb")), by_apt.top.parent], check=True)
+    subprocess.run(
+        ["dpkg-deb", "-x", next(packages.glob("ssi_*.deb")), by_apt.top.parent], check=True
+    )
     hide_compilers(by_apt)
     assert "building" not in start_two(by_apt, images)
     by_git = make_stranger(person, "stranger", "venv")
@@ -128,6 +219,14 @@ def test_the_images_come_with_their_sources(packages):
     names = "linux-source-*.deb", "ssi-*.tar.gz", "busybox_*.orig.*", "criu_*.dsc", "glibc_*.dsc"
     names += "apt_*.dsc", "libslirp_*.dsc"
     assert not [name for name in names if not any(packages.glob(f"images/sources/{name}"))]
+
+
+def test_each_bundled_work_has_its_licence(packages):
+    sources = {path.name.partition("_")[0] for path in packages.glob("images/sources/*.dsc")}
+    with zipfile.ZipFile(*packages.glob("ssi-*.whl")) as wheel:
+        names = [name for name in wheel.namelist() if "/share/doc/ssi/licences/" in name]
+        notices = {Path(name).name.partition("_")[0] for name in names if wheel.read(name)}
+    assert notices >= {*sources, "linux", "GPL-3", "Apache-2.0"}
 
 
 def test_gdb_knows_the_kernels_types(packages, builder):  # noqa: ARG001 - has compiled the types

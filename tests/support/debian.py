@@ -170,7 +170,7 @@ def make_disk(kind="ssi"):
         [version] = (path.name for path in tree.glob("usr/lib/modules/*"))
         run(
             "env",
-            f"PYTHONPATH={TOP}/src",
+            f"PYTHONPATH={TOP}/src:{TOP}",
             sys.executable,
             "-P",
             TOP / "tools/package.py",

@@ -62,6 +62,11 @@ class Terminal:
         return self._shown.getvalue().decode(errors="replace")
 
     @property
+    def before(self) -> str:
+        """The output between the matches of the last two calls of `expect`."""
+        return (self._child.before or b"").decode(errors="replace")
+
+    @property
     def found(self) -> str:
         """The match of the last `expect`."""
         match: Any = self._child.match

@@ -12,16 +12,18 @@ import argparse
 import os
 
 from ssi.cli.build import building
+from ssi.cli.output import talk
 from ssi.cli.request import cluster_option, read_node, require_node
 from ssi.common.errors import SsiError
 from ssi.host.build.kernel import add_types, fetch_sources, lacks_types
+from ssi.host.build.shipped import unpack_symbols
 from ssi.host.cluster.client.asking import Conversation, ask, reach
 from ssi.host.cluster.driver import read_driver
 from ssi.host.cluster.requests import GetStatus, Steer
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.nodes.backtrace import symbols_of
 from ssi.host.nodes.driver import Debuggee
-from ssi.host.paths import TOP
+from ssi.host.paths import IS_PACKAGE, TOP
 from ssi.host.probes import try_command
 from ssi.host.remote.placement import MAIN
 
@@ -70,6 +72,9 @@ def run(args: argparse.Namespace) -> int:
         raise SsiError(
             "gdb is not installed, or was built without Python", hint="apt-get install gdb"
         )
+    unpack_symbols(debuggee.kernel)  # ssi-dbg may have been installed after the first start
+    if IS_PACKAGE and symbols_of(debuggee.kernel) == debuggee.kernel:
+        talk("ssi: gdb will not know the kernel's functions: install the package ssi-dbg")
     if lacks_types(debuggee.kernel) and not args.lines:
         with building() as report:
             report.note(

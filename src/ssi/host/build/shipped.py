@@ -51,14 +51,31 @@ def decompress(packed: Path, target: Path) -> None:
             raise BuildError(f"{packed.name} is damaged: {error}") from error
 
 
+def name_packed_symbols(digest: str) -> Path:
+    """Return where the package ssi-dbg has the debug information of the kernel with this digest."""
+    return SHIPPED / "symbols" / f"{digest}.zst"
+
+
+def unpack_symbols(kernel: Path) -> None:
+    """Put the debug information of ssi-dbg next to a kernel in the cache, if it is missing."""
+    record = read_record(kernel)
+    if (
+        record
+        and (packed := name_packed_symbols(record[1])).exists()
+        and not name_symbols(kernel).exists()
+    ):
+        decompress(packed, name_symbols(kernel))
+
+
 def adopt(artifact: Artifact, file: Path, digest: str) -> Artifact:
-    """Return an artifact that copies a finished `file` and the debug information next to it."""
+    """Return an artifact that copies a finished `file` and its debug information, if any."""
 
     def build(work: Path, _: Report) -> Path:
         remove(name_lines(artifact.path))
         remove(name_symbols(artifact.path))
-        if (packed := Path(f"{name_symbols(file)}.zst")).exists():
-            decompress(packed, name_symbols(artifact.path))
+        for packed in Path(f"{name_symbols(file)}.zst"), name_packed_symbols(digest):
+            if packed.exists():
+                decompress(packed, name_symbols(artifact.path))
         return Path(shutil.copy(file, work))
 
     inputs = {PACKAGE: digest, **list_portable_inputs(artifact)}
