@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
@@ -50,11 +51,19 @@ static bool send_to_daemon(const char *stamp, const char *tag, const char *text)
 	       (connect_daemon() && send(to_daemon, message, (size_t)length, MSG_NOSIGNAL) >= 0);
 }
 
-static void rotate_if_full(void)
+static bool is_full(void)
 {
 	struct stat status;
 
-	if (stat(LOG_FILE, &status) || status.st_size <= ROTATE_BYTES)
+	return !stat(LOG_FILE, &status) && status.st_size > ROTATE_BYTES;
+}
+
+static void rotate(void)
+{
+	CLOSED const int full = open(LOG_FILE, O_RDONLY | O_CLOEXEC);
+
+	/* Another logger may be rotating the same file. */
+	if (flock(full, LOCK_EX) || !is_full())
 		return;
 	(void)rename(LOG_FILE ".1", LOG_FILE ".2");
 	(void)rename(LOG_FILE ".0", LOG_FILE ".1");
@@ -78,7 +87,8 @@ static void append_to_file(const char *stamp, const char *tag, const char *text)
 		*end++ = is_control ? (char)(*text + '@') : *text;
 	}
 	*end++ = '\n';
-	rotate_if_full();
+	if (is_full())
+		rotate();
 	file = open(LOG_FILE, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
 	(void)!write(file, line, (size_t)(end - line));
 }

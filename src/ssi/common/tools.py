@@ -20,3 +20,6 @@ SHELL = "sh", "-c", 'command -v bash >/dev/null && exec bash "$@"; exec sh "$@"'
 
 IMAGE_VARIABLES = "/etc/profile.d/ssi-image.sh"
 """Has a line `export NAME=VALUE` for each variable of a container image."""
+
+UNIT_LOGGER = "/usr/lib/ssi/logger"
+"""The program that carries a unit's output to the syslog."""

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Collection
 from pathlib import Path
 
-from ssi.common.tools import BIN
+from ssi.common.tools import BIN, UNIT_LOGGER
 from ssi.node.base.marks import read_mark
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import has_flag, list_pids
@@ -19,11 +19,12 @@ from ssi.node.services.leveller.subjects import is_users
 PF_KTHREAD = 0x200000
 _FEED = b"/usr/lib/ssi/command\0api-feed\0"
 _HELPERS = {
+    "/usr/lib/ssi/homecoming",
     "/usr/lib/ssi/launcher",
     "/usr/lib/ssi/pager",
     "/usr/lib/ssi/porter",
     f"{BIN}/criu",
-    f"{BIN}/logger",
+    UNIT_LOGGER,
 }
 
 

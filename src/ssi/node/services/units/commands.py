@@ -9,6 +9,7 @@ import os
 import secrets
 from collections.abc import Mapping, Sequence
 
+from ssi.common.tools import UNIT_LOGGER
 from ssi.node.base import cgroups
 from ssi.node.base.marks import Mark
 from ssi.node.base.smallfiles import closing_fd
@@ -21,7 +22,6 @@ from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
 
 LOGGER = f"{PREFIX}log."
-LOGGER_PROGRAM = "/usr/lib/ssi/logger"
 
 Sockets = Sequence[tuple[str, int]]
 """The descriptors that a service gets from socket units, with their names."""
@@ -42,7 +42,7 @@ class UnitCommands:
 
     async def _open_log(self, unit: Unit, null: int) -> int:
         if self._log < 0:
-            program = Program([LOGGER_PROGRAM, unit.tag], {})
+            program = Program([UNIT_LOGGER, unit.tag], {})
             reading, self._log = os.pipe()
             try:
                 key = LOGGER + secrets.token_hex(8)
