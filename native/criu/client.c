@@ -58,8 +58,12 @@ bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *
 
 uint32_t ask_until_answered(const char *id, uint32_t question, int32_t number, struct answer *answer)
 {
-	while (!ask_once(id, question, number, answer))
+	for (errno = 0; !ask_once(id, question, number, answer); errno = 0) {
+		/* No later daemon would help. */
+		if (errno == EACCES || errno == EMFILE)
+			return MOVE_REFUSED;
 		(void)poll(NULL, 0, AGAIN_MS);
+	}
 	return answer->packet.head.verdict;
 }
 

@@ -35,7 +35,7 @@ enum { GHOST_ARGS = 12 };
 ssize_t receive_packet(int from, void *data, size_t room, int *fd);
 /* Returns whether a daemon has answered; `id` may be NULL. */
 bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *answer);
-/* Asks until a daemon has answered; returns the verdict. */
+/* Asks until a daemon has answered; returns the verdict, or MOVE_REFUSED if the caller may not connect. */
 uint32_t ask_until_answered(const char *id, uint32_t question, int32_t number, struct answer *answer);
 /* Asks about this process's migration; returns whether a daemon has answered with MOVE_CONTINUE. */
 bool notify_daemon(uint32_t question, int32_t number);

@@ -13,6 +13,7 @@
  * homecoming does nothing but execute that program.
  */
 #define _GNU_SOURCE
+#include <ctype.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
@@ -98,7 +99,13 @@ static bool take_kept(const char *move, const char *variable)
 	return true;
 }
 
-/* Turns the caller into a ghost of the described user; returns on failure. */
+/* Gives up the IDs that the set-user-ID bit has granted. That works without capabilities. */
+static bool keep_user(void)
+{
+	return !setresgid(getgid(), getgid(), getgid()) && !setresuid(getuid(), getuid(), getuid());
+}
+
+/* Turns the caller into a ghost of the described user, or of its own if that is NULL; returns on failure. */
 static void be_ghost(const char *move, const char *user, bool is_restored)
 {
 	static struct answer answer;
@@ -108,7 +115,8 @@ static void be_ghost(const char *move, const char *user, bool is_restored)
 	if (ask_until_answered(move, MOVE_BACK, is_restored, &answer) != MOVE_GHOST)
 		return;
 	variables = unpack_argv(&answer, words, GHOST_ARGS);
-	if (variables && variables[0] && take_kept(move, variables[0]) && !chdir("/") && take_user(user))
+	if (variables && variables[0] && take_kept(move, variables[0]) && !chdir("/") &&
+	    (user ? take_user(user) : keep_user()))
 		(void)execve(GHOST_PROGRAM, words, variables);
 }
 
@@ -154,25 +162,34 @@ static void be_criu(const char *move, pid_t pid, char *user)
 	(void)execve(words[0], words, variables);
 }
 
+/* ssid would not answer a request with any other text. */
+static bool is_id(const char *move)
+{
+	while (isalnum((unsigned char)*move))
+		move++;
+	return !*move;
+}
+
 /* Returns only on failure. */
 static void run(const char *move, const char *word)
 {
 	static char variable[USER_ROOM];
 	const bool is_described = describe_user(variable, sizeof(variable));
-	const char *own = is_described ? variable + sizeof(MOVE_USER) : "";
 	/* Only root may choose the ghost's user. */
-	const char *given = getuid() ? NULL : getenv(MOVE_USER);
+	const char *user = getuid() ? NULL : getenv(MOVE_USER);
 	const pid_t pid = word ? (pid_t)strtol(word, NULL, DECIMAL) : 0;
 
-	if (!word || pid)
+	if (!word || pid) {
 		be_criu(move, pid, is_described ? variable : NULL);
+		user = is_described ? variable + sizeof(MOVE_USER) : "";
+	}
 	if (!pid)
-		be_ghost(move, given ? given : own, word && !strcmp(word, HOMECOMING_RESTORED));
+		be_ghost(move, user, word && !strcmp(word, HOMECOMING_RESTORED));
 }
 
 int main(int argc, char **argv)
 {
-	if (argc == 2 || argc == 3)
+	if ((argc == 2 || argc == 3) && is_id(argv[1]))
 		run(argv[1], argv[2]);
 	/* The parent sees the same end as for a process whose node was lost. */
 	(void)kill(getpid(), SIGKILL);

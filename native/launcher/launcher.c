@@ -49,6 +49,7 @@ enum {
 	MAX_FDS = 1024,
 	MAX_PACKET_FDS = 64,
 	MAX_OPEN = 4096,
+	MANY_KEPT = 128,
 	HARD_OPEN = 524288, /* the hard limit with which systemd starts all programs */
 	BACKLOG = 8,
 	MAX_STARTING = 256,
@@ -608,6 +609,22 @@ static void adopt(const struct launcher_adopt *child)
 	jobs = job;
 }
 
+/* Moves a descriptor above the soft limit if many are kept, because requests need the numbers below that. */
+static int set_aside(int fd)
+{
+	const struct rlimit *own = &own_limits[RLIMIT_NOFILE];
+	int high;
+
+	if (fd < MANY_KEPT || setrlimit(RLIMIT_NOFILE, &(struct rlimit){ own->rlim_max, own->rlim_max }))
+		return fd;
+	high = fcntl(fd, F_DUPFD_CLOEXEC, (int)own->rlim_cur);
+	(void)setrlimit(RLIMIT_NOFILE, own);
+	if (high < 0)
+		return fd;
+	close(fd);
+	return high;
+}
+
 /* Closes the descriptor that has the request's key, and takes over the request's own, if any. */
 static void keep(struct request *request)
 {
@@ -628,7 +645,7 @@ static void keep(struct request *request)
 	memcpy(one->key, key, sizeof(one->key));
 	one->next = kept;
 	kept = one;
-	one->fd = request->fds[0];
+	one->fd = set_aside(request->fds[0]);
 	request->count = 0;
 }
 

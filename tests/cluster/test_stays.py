@@ -253,6 +253,15 @@ def test_its_ghost_returns_after_a_restart_of_ssid(trio: Cluster, point: str) ->
     check_empty(trio)
 
 
+def test_its_ghost_returns_although_it_has_dropped_its_capabilities(trio: Cluster) -> None:
+    start = "setsid onnode 2 setpriv --bounding-set -all sleep 600 <&- >&- 2>&- & echo $!"
+    pid = trio.run(1, "sh", "-c", start).strip()
+    trio.node(2).wait_until("grep", "-x", "sleep", f"/run/ssi/proc/{pid}/comm")
+    restart_daemon_at(trio, "arrival-restored", pid, 1)
+    trio.run(1, "kill", pid)
+    check_empty(trio)
+
+
 @pytest.mark.parametrize(
     "parent", ["", USER, HEAVY], ids=["root", "nobody", "heavy"], indirect=True
 )
@@ -282,6 +291,7 @@ KILL_CRIU = """
 until [ -e /root/held ]; do sleep 0.1; done
 pid=$(grep -lx criu /run/ssi/proc/[0-9]*/comm | cut -d/ -f5)
 timeout -s KILL --foreground 1 sh -c "kill -9 $pid"; echo $?
+onnode 3 sh -c "kill -9 $pid" 2>/dev/null; echo $?
 rm /root/held
 """
 
@@ -297,7 +307,7 @@ def test_root_cannot_kill_it_by_killing_criu(trio, parent, node, other, point) -
     set_fault(trio, other, f"{point} wait")
     killing = trio.start(node, "env", "SSI_PROC=local", "sh", "-c", KILL_CRIU)
     move(trio, child, 2)
-    assert killing.communicate()[0] == b"137\n"
+    assert killing.communicate()[0] == b"137\n1\n"
     assert parent.ask("poll") == ["0", "0"]
 
 

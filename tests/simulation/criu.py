@@ -249,7 +249,7 @@ class Criu:
     prepare_images = returns(ClockReadings(0, 0, 0))
     choose_mode = returns(TransferMode.BY_CRIU)
     count_own = spent = find_highest = returns(0)
-    has_lost_first = has_events = returns(False)
+    has_lost_first = has_events = is_returning = returns(False)
     read_nices = returns({})
     find_half_read = list_threads = returns(())
     find_shared = list_locks = list_instructions = list_watches = list_pending = returns(())

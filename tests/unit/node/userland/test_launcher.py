@@ -266,6 +266,19 @@ def test_what_it_keeps_is_handed_to_the_next_daemon(path: Path) -> None:
     play(path, find)
 
 
+def test_it_starts_programs_although_it_keeps_more_descriptors_than_its_limit(path: Path) -> None:
+    async def scene(launcher: Launcher) -> None:
+        os.close(launcher.kept.pop(LISTENER))
+        with Path(os.devnull).open("rb") as null:
+            for number in range(1100):
+                launcher.keep(f"many.{number}", null.fileno())
+            check = Program(["sh", "-c", "[ $(ulimit -n) = 1024 ]"], ENVIRONMENT)
+            await launcher.start("one.1", check, [null.fileno()] * 3)
+        assert await launcher.wait("one.1") == 0
+
+    play(path, scene)
+
+
 @pytest.mark.parametrize(("name", "keys"), [("true", {"one.1"}), ("/missing", set())])
 def test_a_cancelled_start_is_known_until_its_answer(path: Path, name: str, keys: set[str]) -> None:
     async def scene(launcher: Launcher) -> None:

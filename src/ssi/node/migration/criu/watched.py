@@ -133,6 +133,13 @@ def find_fate(pid: int, start_time: int) -> Fate:
     return Fate.GHOST if program.endswith(PROGRAM) else Fate.RUNS
 
 
+def is_returning(pid: int) -> bool:
+    """Return whether a process runs `homecoming`, which turns it into a ghost after a failure."""
+    with contextlib.suppress(OSError):
+        return os.readlink(f"/proc/{pid}/exe").endswith("/usr/lib/ssi/homecoming")
+    return False
+
+
 class CriuKilled(CannotMove):
     """CRIU has exited without an instruction from ssid, so the process resumes."""
 

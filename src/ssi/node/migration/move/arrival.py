@@ -30,6 +30,8 @@ from ssi.node.userland.launcher import Program
 
 logger = logging.getLogger(__name__)
 
+CANCELLED = "the migration was cancelled, and the process stays on its node"
+
 RECORD = "record"
 GIVEN_UP = "given-up"
 """A file next to the images that contains the PID and the source node.
@@ -219,7 +221,7 @@ class Arrival(Progress):
                 await locks.wait_queued(self.takers)
             await locks.check(self.locks, {taker.pid for taker in self.takers})
         elif self.stage == ArrivalStage.REFUSED:
-            raise criu.CannotMove("the migration was cancelled, and the process stays on its node")
+            raise criu.CannotMove(CANCELLED)
         elif still:
             raise criu.read_failure(self.directory)
         else:

@@ -25,7 +25,7 @@ from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.move import messages
-from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, ArrivalStage, Newcomer
+from ssi.node.migration.move.arrival import CANCELLED, GIVEN_UP, Arrival, ArrivalStage, Newcomer
 from ssi.node.migration.move.dependencies import Dependencies
 from ssi.node.migration.move.descendants import Descendants
 from ssi.node.migration.move.inplace import InPlaceRestores
@@ -211,6 +211,8 @@ class Arrivals:
             for member in arrival.pids:
                 stack.enter_context(self._criu.lifting_signal_limit(member, arrival.directory))
             await self._restore_with_children(arrival)
+        if arrival.stage >= ArrivalStage.REFUSED:  # CRIU may be undoing the restore already
+            raise criu.CannotMove(CANCELLED)
         self._kernel.hit("arrival-restored", arrival.criu_pid)
         self._restore_unsaved(arrival)
         self._descendants.on_restored(arrival)
@@ -486,6 +488,8 @@ class Arrivals:
     def _watch_restorer(self, arrival: Arrival, pid: int) -> None:
         arrival.restorer = restorer = self._criu.watch(pid)
         self._shields.add(arrival.move, pid)
+        if arrival.scope.has_descendants:  # CRIU's own signals must pass even if ssid dies
+            self._shared_objects.hold_signals(arrival.move, [pid])
 
         async def watch() -> None:
             await restorer.ended.wait()

@@ -85,6 +85,7 @@ class Criu:
     learn_kernel = staticmethod(criu.learn_kernel)
     watch = staticmethod(Watched)
     watch_again = staticmethod(Watched.find)
+    is_returning = staticmethod(watched.is_returning)
     spent = staticmethod(watched.spent)
     reap = staticmethod(processes.reap)
     end_takers = staticmethod(locks.end_takers)

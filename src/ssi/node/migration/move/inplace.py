@@ -99,7 +99,10 @@ class InPlaceRestores:
             self._kernel.session_of(ghost.now.pid),
         )
         was_stopped = self._kernel.is_stopped(ghost.now.pid)
-        predecessor = Predecessor(Cell(life.make_again(ghost.now)), was_stopped=was_stopped)
+        # The record of a child proxy that has not connected yet lacks the start time.
+        start_time = ghost.now.start_time or self._kernel.find_start(ghost.now.pid)
+        was = life.on_born(life.make_again(ghost.now), start_time)
+        predecessor = Predecessor(Cell(was), was_stopped=was_stopped)
         arrival.predecessor = predecessor
         watched = self._criu.watch(ghost.now.pid)
         try:
@@ -190,17 +193,20 @@ class InPlaceRestores:
         was = predecessor.ghost.now
         with contextlib.closing(self._criu.watch_again(was.pid, was.start_time)) as task:
             # CRIU notices at its next request, at the latest when the process is ready.
-            ends = [one.ended.wait() for one in (task, restorer) if one]
-            await wait_first(
-                [arrival.wait(ArrivalStage.BACK), *ends],
-                lambda: self._criu.spent(*arrival.pids, arrival.criu_pid),
-            )
+            await self._wait_return(arrival, task, *filter(None, [restorer]))
             await _await_failure(arrival, task)
+            if self._criu.is_returning(task.pid):  # on a busy node, that can take long
+                await self._wait_return(arrival, task)
             if arrival.stage != ArrivalStage.BACK:
                 task.kill()  # the parent must see the process die
             elif ghost := self._ghosts.get(was.id):
                 back = self._wait_back(ghost, stopped=predecessor.was_stopped)
                 await wait_first([back, task.ended.wait()])
+
+    async def _wait_return(self, arrival: Arrival, *processes: Watched) -> None:
+        """Wait until the task asks for its ghost, one of `processes` exits, or all of them hang."""
+        events = [arrival.wait(ArrivalStage.BACK), *(one.ended.wait() for one in processes)]
+        await wait_first(events, lambda: self._criu.spent(*arrival.pids, arrival.criu_pid))
 
     async def _wait_back(self, ghost: Cell[Ghost], *, stopped: bool) -> None:
         """Wait until the process is a ghost again; stop the ghost if `stopped`."""

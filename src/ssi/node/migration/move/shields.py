@@ -2,8 +2,9 @@
 """Keeps users, root included, from killing CRIU while it works.
 
 In some phases of a dump or a restore, the process would die with CRIU. The cluster's /proc
-therefore omits CRIU, so that `pkill` does not find it, and a `kill` of its PID waits until the
-migration is over. ssid itself kills a CRIU that makes no progress.
+therefore omits CRIU, so that `pkill` does not find it, and other nodes cannot signal it. A
+local `kill` of its PID waits until the migration is over. ssid itself kills a CRIU that makes no
+progress.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ class Shields:
         self._pids: dict[str, int] = {}
 
     def add(self, move: str, pid: int) -> None:
-        """Protect a migration's CRIU, and let its own signals pass all gates; raises OSError."""
+        """Protect a migration's CRIU; raises OSError."""
         self._pids[move] = pid
         self._hidden.add(pid)
         self._gates.close(move, GateKind.PROCESS, [pid])

@@ -142,7 +142,8 @@ class RemoteCalls:
         """
 
         async def pass_on(request: R, call: Call) -> Reply:
-            if isinstance(request, Signal) and self._is_another(request):
+            is_hidden = request.pid in self._locator.kept
+            if isinstance(request, Signal) and (is_hidden or self._is_another(request)):
                 return NOBODY
             request = self._readdress(request, call)
             if isinstance(request, Signal) and (reply := await self._await_move(request)):
@@ -267,7 +268,7 @@ class RemoteCalls:
         # The table is not enough: a new body can make calls before its launcher reports its PID.
         if self._locator.find(pid) == self._locator.node or is_thread_of(call.thread, pid):
             return True
-        # A restarted ssid knows only those restores that had finished.
+        # A restarted ssid does not know every unfinished restore.
         return is_restorer(call.thread) or self._is_moved_zombie(pid)
 
     def _is_moved_zombie(self, pid: int) -> bool:

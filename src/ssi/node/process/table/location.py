@@ -51,7 +51,7 @@ class Locator:
         ghosts.on_event = bodies.on_event = self._changes.notify
         ghosts.locate = bodies.locate = self.locate
         self.kept: set[int] = set()
-        """The processes that only keep the memory of a process that has left."""
+        """The helpers on which a migrating process depends: memory holders, and CRIU."""
         self.on_move: list[Callable[[int], Awaitable[None]]] = [groups.report]
         """Callbacks for a process that is about to arrive or leave."""
         self.on_arrival: list[Callable[[int, int], None]] = []
