@@ -10,20 +10,26 @@ from collections.abc import Iterable
 REMOVED = "[removed]"
 SESSION_REMOVED = "[The rest is removed, because a user has logged in on this console.]\n"
 
-_NAME = r"(?:pass(?:word|wd|phrase)|secret|(?:api|access|private)[-_]?key)"
-_VALUE = r"""(?:"[^"\n]*"|'[^'\n]*'|\S+)"""
+_NAME = r"(?:pass(?:word|wd|phrase)|_pass\b|_pwd\b|secret|(?:api|access|private)[-_]?key)"
+_QUOTE = r"""\\?["']"""
+_IS = rf"(?:{_QUOTE})?[ \t]*[=:][ \t]*+"
+_VALUE = rf"(?:{_QUOTE}.*|\S+)"
+"""After a quotation mark, the rest of the line goes too, however the value is escaped."""
 _PATTERNS = (
-    r"(\w://)[^\s/]+(?=@)",
-    rf"""({_NAME}\w*["']?[ \t]*[=:][ \t]*){_VALUE}""",
-    rf"(--[\w-]*{_NAME}[ \t]+){_VALUE}",
+    r"(\w://)(?:[^\s/]+|[^\s/:]+:\S+)(?=@)",
+    rf"({_NAME}\w*{_IS}){_VALUE}",
+    rf"(--[\w-]{{0,40}}(?:{_NAME}|token)(?:{_QUOTE},[ \t]*+|[ \t]++)){_VALUE}",
     # corosync's token timeout is a number.
-    rf"""(token["']?[ \t]*[=:][ \t]*+)(?!\d{{1,6}}\b){_VALUE}""",
-    r"(Authorization:[ \t]*).+",
+    rf"(token{_IS})(?!\d{{1,6}}(?![\w-])){_VALUE}",
+    rf"(Authorization{_IS}).+",
     r"(-----BEGIN [A-Z ]*PRIVATE KEY-----)(?s:.*?)(?=-----END |\Z)",
 )
 """Each pattern matches a secret and the text before it, which is its group and stays."""
 
-_SESSION = re.compile(r"(?<=login: ).*\s*Password:|Password:|^\S*node\d+\S*[#$] ", re.MULTILINE)
+_SESSION = re.compile(
+    r"(?<=login: )(?:\S+\r?$|.*\s*Password:)|Password:|\w@[\w-]+:\S*[#$] ", re.MULTILINE
+)
+"""A user name after the login prompt, a password prompt, or a shell's prompt."""
 
 
 def redact(text: str, keys: Iterable[bytes] = ()) -> str:

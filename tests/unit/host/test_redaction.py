@@ -23,6 +23,14 @@ KEY = bytes(range(32))
         "redis-cli --password hunter2",
         "http://127.0.0.1:8000/?token=hunter2",
         "Authorization: Basic hunter2",
+        '{"Authorization": "Bearer hunter2"}',
+        "['psql', '--password', 'hunter2']",
+        "gh --token hunter2",
+        "token=1234-hunter2",
+        "http://anna:my/hunter2@proxy",
+        r"{\"password\": \"a\\\"hunter2\"}",
+        "DB_PASS=hunter2",
+        "MYSQL_PWD=hunter2",
         "-----BEGIN OPENSSH PRIVATE KEY-----\nhunter2\n-----END OPENSSH PRIVATE KEY-----",
         "-----BEGIN PRIVATE KEY-----\nhunter2",
     ],
@@ -44,7 +52,12 @@ def test_other_text_stays(text):
 
 
 @pytest.mark.parametrize(
-    "session", ["hunter2\r\nPassword: \r\nLogin incorrect", "\r\nroot@node1:~# echo hunter2"]
+    "session",
+    [
+        "hunter2\r\nPassword: \r\nLogin incorrect",
+        "\r\nroot@db1:~# echo hunter2",
+        "anna\r\n% hunter2",
+    ],
 )
 def test_a_console_ends_at_its_first_session(session):
     kept = cut_session(f"dlm: Using TCP\r\nnode1 login: {session}\r\n")
