@@ -64,6 +64,8 @@ def write_archives(directory: Path) -> None:
     """Write the source archive and the manual. Both take files from the wheel."""
     [path] = directory.glob(f"{NAME}-*.whl")
     with zipfile.ZipFile(path) as wheel, tempfile.TemporaryDirectory() as work:
+        if not any(name.endswith("/xterm.js") for name in wheel.namelist()):
+            raise SsiError("the wheel lacks xterm.js, because its download has failed")
         wheel.extractall(work, [name for name in wheel.namelist() if name.startswith(NAME)])
         # With this file, the archive is also a source distribution for pip.
         info = Path(work, f"{NAME}.dist-info/METADATA").rename(Path(work, "PKG-INFO"))
