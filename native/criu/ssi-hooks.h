@@ -51,7 +51,10 @@ typedef int CR_PLUGIN_HOOK__RESOLVE_MOUNT_t(int id);
 
 /* -- files.patch ------------------------------------------------------------------------------ */
 
-/* Returns 0 if a regular file without a name will still exist at the restore. CRIU then dumps it as empty. */
+/*
+ * Returns 0 if an unlinked regular file will still exist at the restore. CRIU then dumps a file without a name as
+ * empty, and adds no link to a file that has another name.
+ */
 typedef int CR_PLUGIN_HOOK__KEEP_UNLINKED_FILE_t(int fd);
 /* Returns a descriptor for a path of the images, which lacks its leading slash. */
 typedef int CR_PLUGIN_HOOK__OPEN_FILE_t(const char *path, int flags);

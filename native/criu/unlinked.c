@@ -86,6 +86,10 @@ int open_by_inode(const char *path, int flags)
 int keep_unlinked(int fd)
 {
 	struct statfs system;
+	struct stat file;
 
+	/* ssid puts the remaining name into the images. */
+	if (!fstat(fd, &file) && file.st_nlink)
+		return 0;
 	return !fstatfs(fd, &system) && system.f_type == ROOT_KIND ? 0 : -ENOTSUP;
 }

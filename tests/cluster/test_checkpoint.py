@@ -435,6 +435,8 @@ def test_a_file_that_has_another_name(trio: Cluster) -> None:
     script += "while ! test -s /srv/linked.pid; do sleep 0.1; done; cat /srv/linked.pid"
     pid = trio.run(1, "sh", "-c", script, LINKED).strip()
     assert trio.run(3, "checkpoint", "--check", pid) == f"{pid} can be saved\n"
+    # An unpatched CRIU needs one of these names, and so does every other dump at the same time.
+    trio.run(1, "bash", "-c", "touch /srv/link_remap.{1..99}")
     trio.run(3, "checkpoint", "-k", pid, "/srv/linked")
     restart(trio, 2, "/srv/linked")
     wait_until(lambda: trio.try_run(1, "where_pid", pid).out == "2\n", "it is there again")

@@ -5,8 +5,8 @@ CRIU calls a file without any name a ghost file. The plugin keeps CRIU from copy
 (native/criu/unlinked.c), and the image instead gives the handle by which the target opens the
 same file. The file exists while it is open on any node, and the frozen process keeps it open.
 
-If an unlinked file has another name, CRIU adds a link to it, but that link is gone before the
-restore. The image therefore gets an existing name instead. sem_open creates such files.
+If an unlinked file has another name, the plugin keeps CRIU from adding a link to it, and the image
+gets that name instead. sem_open creates such files.
 
 A file may also lose its name during the migration, so the images give the inode for each name. The
 field numbers are those of CRIU's images/*.proto.
