@@ -16,7 +16,7 @@ from ssi.host.build.base import RAMDISK
 from ssi.testing import wait_until
 from support.clocks import predict_readings
 from support.clusters import Cluster, Images, Ssi, make_home, started
-from support.history import build_commit, unpack_commit
+from support.history import build_commit, unpack_commit, unpack_their_linux
 from support.jobs import AWAIT, Desk
 from support.longjobs import COUNT, CountingJob
 from support.person import Person
@@ -154,8 +154,7 @@ memory = "200M"
 swap = "32M"
 cpus = 1
 data = "64M"
-root = "image.tar"
-size = "1G"
+root = "imported.img"
 setup = "setup.sh"
 inputs = ["note"]
 volumes = [".:/src:ro"]
@@ -278,11 +277,12 @@ def test_its_units_and_timers_continue(older: Ssi, person: Person, images: Image
 @pytest.mark.parametrize("older", ["91dd7fe5"], indirect=True)
 def test_its_project_and_imported_root_open(older: Ssi, person: Person, images: Images) -> None:
     home = older.person.home
-    shutil.copyfile(make_sample("busybox"), home / "image.tar")
+    shutil.copyfile(make_sample("musl"), home / "image.tar")
     (home / "note").write_text("from the host\n")
     (home / "setup.sh").write_text("cp /src/note /root/prepared\n")
     (home / "ssi.toml").write_text(PROJECT)
-    older("build", "root", "--from", "image.tar", "--size", "1G", "-o", "imported.img")
+    source = "--source", str(unpack_their_linux(home / "linux"))
+    older("build", "root", *source, "--from", "image.tar", "--size", "1G", "-o", "imported.img")
     older("start")
     older("exec", "2", "--", "sh", "-c", "echo written >/root/file")
 
@@ -301,7 +301,8 @@ def test_its_cordons_stay(older: Ssi, person: Person, images: Images) -> None:
     older("cordon", "2")
     with upgraded(older, person, images) as after:
         states = [json.loads(after.run(1, "cluster", "-V", node, "--json")) for node in "12"]
-        assert [one.get("cordon") for one in states] == [None, "cordoned"]
+        # In the older version, too, a cordoned node starts as a drained one.
+        assert [one.get("cordon") for one in states] == [None, "drained"]
 
 
 @pytest.mark.parametrize("older", ["0f81beba"], indirect=True)

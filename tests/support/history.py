@@ -36,6 +36,15 @@ def unpack_commit(commit: str, top: Path, venv: Path) -> bool:
     return True
 
 
+def unpack_their_linux(directory: Path) -> Path:
+    """Return the tarball that each `ssi build` of an older version needs as its --source."""
+    deb = fetch_release(SOURCE, THEIR_LINUX, Report())
+    assert deb, f"Linux {THEIR_LINUX.version} is not to be had: set SSI_ARCHIVE"
+    unpack_deb(deb, directory)
+    [tarball] = directory.glob("usr/src/linux-source-*")
+    return tarball
+
+
 def build_commit(commit: str, top: Path) -> Path:
     """Return the directory of images that the commit in `top` has built; the cache keeps them."""
     home = cache_dir() / "older" / commit
@@ -43,11 +52,7 @@ def build_commit(commit: str, top: Path) -> Path:
     if not (images / "root/trixie/root.img.inputs.json").exists():
         argv = [top / "bin/ssi", "build", "all"]
         if commit not in WITH_PINNED_LINUX:
-            deb = fetch_release(SOURCE, THEIR_LINUX, Report())
-            assert deb, f"Linux {THEIR_LINUX.version} is not to be had: set SSI_ARCHIVE"
-            unpack_deb(deb, home / "linux")
-            [tarball] = home.glob("linux/usr/src/linux-source-*")
-            argv += ["--source", tarball]
+            argv += ["--source", unpack_their_linux(home / "linux")]
         subprocess.run(argv, env={**os.environ, "XDG_CACHE_HOME": str(home)}, check=True)
         remove(home / "linux")
         remove(home / "ssi/work")
