@@ -253,6 +253,33 @@ def test_its_ghost_returns_after_a_restart_of_ssid(trio: Cluster, point: str) ->
     check_empty(trio)
 
 
+HOLDERS = "for fd in /proc/[0-9]*/fd/*; do [ $(readlink $fd) = $0 ] && cat ${fd%/fd/*}/comm; done"
+
+
+@pytest.mark.parametrize("point", ["arrival-restored", "arrival-ready", "arrival-ended"])
+def test_its_pipe_ends_with_it_after_a_restart_of_ssid(trio: Cluster, point: str) -> None:
+    script = (
+        "sh -c 'echo $$; exec sleep 600' | { read pid; echo $pid >/root/pid; cat; rm /root/pid; }"
+    )
+    trio.run(1, "sh", "-c", 'setsid sh -c "$0" </dev/null >/dev/null 2>&1 &', script)
+    trio.node(1).wait_until("test", "-s", "/root/pid")
+    pid = trio.run(1, "cat", "/root/pid").strip()
+    pipe = trio.run(1, "readlink", f"/run/ssi/proc/{pid}/fd/1").strip()
+    move(trio, pid, 2)
+    set_fault(trio, 1, point)
+    trio.try_run(2, "migrate", "1", pid)
+    # ssid removes the file just before it dies.
+    wait_until(
+        lambda: not trio.try_run(1, "test", "!", "-e", "/run/ssi/fault").status, "a new ssid"
+    )
+    move(trio, pid, 3, 1)
+    trio.run(1, "kill", pid)
+    try:
+        wait_until(lambda: trio.try_run(1, "test", "-e", "/root/pid").status, "EOF", timeout=20)
+    except TimeoutError:
+        pytest.fail(str(trio.try_run(1, "sh", "-c", HOLDERS, pipe, ramdisk=True)))
+
+
 def test_its_ghost_returns_although_it_has_dropped_its_capabilities(trio: Cluster) -> None:
     start = "setsid onnode 2 setpriv --bounding-set -all sleep 600 <&- >&- 2>&- & echo $!"
     pid = trio.run(1, "sh", "-c", start).strip()

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from ssi.common.changes import Changes
+from ssi.node.base.passing import receive_packet
 from ssi.node.base.processes import reap, start_process
 from ssi.node.base.waiting import wait_until
 from ssi.node.ioproxy.frames import MOST_DATA, SIZE
@@ -92,9 +93,7 @@ class IoProxyProgram:
     def _read(self) -> None:
         assert self._socket
         try:
-            packet, fds, _, _ = socket.recv_fds(
-                self._socket, SIZE + MOST_DATA, 1, socket.MSG_CMSG_CLOEXEC
-            )
+            packet, fds = receive_packet(self._socket, SIZE + MOST_DATA)
         except BlockingIOError:
             return
         except ConnectionError:

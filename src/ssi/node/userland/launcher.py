@@ -27,6 +27,7 @@ from ssi.common.tools import VERSION_FILE
 from ssi.common.wire import Value
 from ssi.node.base.caller import Caller
 from ssi.node.base.capabilities import Capabilities
+from ssi.node.base.passing import receive_packet
 from ssi.node.base.peer import read_peer
 from ssi.node.base.pids import is_in_use
 from ssi.node.base.processes import is_ending, reap, start_process
@@ -482,7 +483,7 @@ class Launcher:
     def _read(self) -> None:
         assert self._socket
         try:
-            data, fds, _, _ = socket.recv_fds(self._socket, MAX_PACKET, 1)
+            data, fds = receive_packet(self._socket, MAX_PACKET)
         except BlockingIOError:
             return
         except ConnectionError:

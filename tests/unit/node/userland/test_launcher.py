@@ -261,6 +261,7 @@ def test_what_it_keeps_is_handed_to_the_next_daemon(path: Path) -> None:
     async def find(launcher: Launcher) -> None:
         assert set(launcher.kept) == {LISTENER, "pipe"}
         assert os.read(launcher.kept["pipe"], 10) == b"new"
+        assert not os.get_inheritable(launcher.kept["pipe"])
 
     play(path, keep)
     play(path, find)
@@ -269,14 +270,14 @@ def test_what_it_keeps_is_handed_to_the_next_daemon(path: Path) -> None:
 def test_it_starts_programs_although_it_keeps_more_descriptors_than_its_limit(path: Path) -> None:
     async def scene(launcher: Launcher) -> None:
         os.close(launcher.kept.pop(LISTENER))
-        with Path(os.devnull).open("rb") as null:
-            for number in range(1100):
-                launcher.keep(f"many.{number}", null.fileno())
-            check = Program(["sh", "-c", "[ $(ulimit -n) = 1024 ]"], ENVIRONMENT)
-            await launcher.start("one.1", check, [null.fileno()] * 3)
+        for number in range(1100):
+            launcher.keep(f"many.{number}", null.fileno())
+        check = Program(["sh", "-c", "[ $(ulimit -n) = 1024 ]"], ENVIRONMENT)
+        await launcher.start("one.1", check, [null.fileno()] * 3)
         assert await launcher.wait("one.1") == 0
 
-    play(path, scene)
+    with Path(os.devnull).open("rb") as null:
+        play(path, scene)
 
 
 @pytest.mark.parametrize(("name", "keys"), [("true", {"one.1"}), ("/missing", set())])
