@@ -318,7 +318,7 @@ KILL_CRIU = """
 until [ -e /root/held ]; do sleep 0.1; done
 pid=$(grep -lx criu /run/ssi/proc/[0-9]*/comm | cut -d/ -f5)
 timeout -s KILL --foreground 1 sh -c "kill -9 $pid"; echo $?
-[ $0 = source ] || { onnode 3 sh -c "kill -9 $pid" 2>/dev/null; echo $?; }
+onnode 3 sh -c "kill -9 $pid" 2>/dev/null; echo $?
 rm /root/held
 """
 
@@ -332,11 +332,9 @@ def test_root_cannot_kill_it_by_killing_criu(trio, parent, node, other, point) -
     move(trio, parent.pid, 2)
     run_in_ramdisk(trio, other, HOLD)
     set_fault(trio, other, f"{point} wait")
-    # The source's CRIU has a PID that is private to its node, so node 3 cannot name it.
-    side, statuses = ("source", b"137\n") if node == 1 else ("target", b"137\n1\n")
-    killing = trio.start(node, "env", "SSI_PROC=local", "sh", "-c", KILL_CRIU, side)
+    killing = trio.start(node, "env", "SSI_PROC=local", "sh", "-c", KILL_CRIU)
     move(trio, child, 2)
-    assert killing.communicate()[0] == statuses
+    assert killing.communicate()[0] == b"137\n1\n"
     assert parent.ask("poll") == ["0", "0"]
 
 
