@@ -341,7 +341,7 @@ class SharedObjects:
     """The terminals, FIFOs and servers of process trees that have none."""
 
     save = returns_later(Objects())
-    hold_signals = hold_clients = open_gates = reclaim_gates = returns(None)
+    hold_clients = returns(None)
     has_newcomer = returns_later(False)
     knows = returns(False)
     release = claim = close = returns_later(None)
@@ -351,3 +351,16 @@ class SharedObjects:
 
     def make_copies(self, _):
         return self
+
+    def hold_signals(self, move, pids):
+        with self.ssid.effect():
+            self.ssid.node.gates.setdefault(move, set()).update(pids)
+
+    def open_gates(self, move):
+        if move in self.ssid.node.gates:
+            with self.ssid.effect():
+                del self.ssid.node.gates[move]
+
+    def reclaim_gates(self, moves):
+        for move in self.ssid.node.gates.keys() - set(moves):
+            self.open_gates(move)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import dataclasses
+import math
 import signal
 
 from simulation.ghost import GhostProgram
@@ -17,6 +18,7 @@ from ssi.node.process.local.signals import Sending
 from ssi.node.process.table import inquiries
 
 SETTLE_S = 45
+TAKEOVER_S = 0.1
 EXITED, NOT_STARTED = 7 << 8, 126 << 8
 
 
@@ -30,8 +32,9 @@ class Story:
         """The signals that each process must get."""
         self.statuses = collections.defaultdict(set)
         """The statuses that the parent of each process may hear."""
-        self.must_end, self.requests = set(), []
-        self._has_lost_intermediate = False
+        self.must_end, self.requests, self._ended_at = set(), [], {}
+        self._intermediate_losses = []
+        """The times at which an intermediate ghost has been killed."""
 
     async def begin(self, *, by_onnode=False):
         await asyncio.sleep(1)
@@ -103,10 +106,14 @@ class Story:
         for process in processes:
             self.statuses[process.pid].add(status)
             self.must_end.add(process.pid)
+            self._ended_at[process.pid] = asyncio.get_running_loop().time()
             process.end(status)
 
     def signal_ghost(self, pid, *_):
+        """At a closed gate, kill() does not return, so the signal has not been accepted."""
         for process in self._list_at_home(pid):
+            if any(pid in gated for gated in process.node.gates.values()):
+                continue
             self.accepted[pid].add(mark := next(self.world.numbers))
             process.signal(mark)
 
@@ -169,7 +176,7 @@ class Story:
     def kill_intermediate_ghost(self, _, node, __):
         process = node.processes.get(PID)
         if process and node is not self.home and process.program.name == "onnode":
-            self._has_lost_intermediate = True
+            self._intermediate_losses.append(asyncio.get_running_loop().time())
             process.end()
 
     def kill_parent_proxy(self, _, node, number):
@@ -205,8 +212,7 @@ class Story:
             )
         assert not (running and pid in self.must_end), "the process has survived its end"
         allowed = set(self.statuses[pid])
-        # A child's status is lost if its parent's intermediate ghost and an ssid die together.
-        if world.crashes or (world.restarts and self._has_lost_intermediate and pid != PID):
+        if world.crashes or (pid != PID and self._may_lose_status(pid)):
             allowed.add(signal.SIGKILL)
         if not world.starts:
             allowed.add(NOT_STARTED)
@@ -217,6 +223,18 @@ class Story:
                 assert seems_stopped == process.is_stopped, "the parent has a wrong state"
             if not process.is_stopped:
                 assert self.accepted[pid] <= process.received, f"a signal is lost for {pid}"
+
+    def _may_lose_status(self, pid):
+        """Return whether docs/reference/limits/migration.md lets a child's status get lost.
+
+        The parent's intermediate ghost must have been killed, and either an ssid has died too, or
+        the child has ended before its parent's node could start to poll it.
+        """
+        ended = self._ended_at.get(pid, math.inf)
+        return any(
+            self.world.restarts or abs(ended - lost) < TAKEOVER_S
+            for lost in self._intermediate_losses
+        )
 
     async def finish(self, *, parent_first=False):
         """End the processes, and check that nothing is left of them."""
@@ -240,6 +258,7 @@ class Story:
         for name in "ghosts", "bodies", "arrivals", "departures":
             left += node.directory.glob(f"{name}/*")
         assert not left, f"a record is left on node{node.number}: {left}"
+        assert not node.gates, f"a gate stays closed on node{node.number}"
         assert not any(map(table.locator.transit_of, self.parents)), "a PID is in transit for ever"
         ours = {*self.parents} if node is self.home else {*self.parents, SHELL}
         assert not ours & node.processes.keys(), f"a process is left on node{node.number}"

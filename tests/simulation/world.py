@@ -174,6 +174,8 @@ class Node:
 
     def boot(self):
         self.is_up, self.processes, self.images = True, {}, {}
+        self.gates = {}
+        """For each migration, the PIDs for which this node's kill() waits (gates.patch)."""
         Launcher(Process(self))
         self.directory = self.world.directory / str(next(self.world.numbers))
         self.directory.mkdir()
