@@ -315,26 +315,50 @@ echo >fault.reached) </dev/null >/dev/null 2>&1 &
 """
 
 KILL_CRIU = """
+echo started; read -r _
 until [ -e /root/held ]; do sleep 0.1; done
 pid=$(grep -lx criu /run/ssi/proc/[0-9]*/comm | cut -d/ -f5)
-timeout -s KILL --foreground 1 sh -c "kill -9 $pid"; echo $?
-onnode 3 sh -c "kill -9 $pid" 2>/dev/null; echo $?
-rm /root/held
+timeout -s KILL --foreground 1 sh -c "kill -9 $pid"; echo $? $pid
+read -r _; rm /root/held
 """
+
+KILL_GIVEN = 'echo started; read -r pid; kill -9 "$pid" 2>/dev/null; echo $?'
+
+
+def tell(process: subprocess.Popen[bytes], line: bytes) -> list[bytes]:
+    """Send a line to a script, and return the words of its answer."""
+    process.stdin.write(line + b"\n")
+    process.stdin.flush()
+    return process.stdout.readline().split()
 
 
 @pytest.mark.parametrize(
     ("node", "other", "point"), [(1, 2, "arrival-ready"), (2, 1, "departure-ready")]
 )
 def test_root_cannot_kill_it_by_killing_criu(trio, parent, node, other, point) -> None:
-    """While the other node stands still at the point, the process would die with this CRIU."""
+    """While the other node stands still at the point, the process would die with this CRIU.
+
+    The scripts start first, because starting a command may need the node that stands still.
+    """
     child = parent.fork()
     move(trio, parent.pid, 2)
+    local = trio.start(node, "env", "SSI_PROC=local", "sh", "-c", KILL_CRIU)
+    remote = trio.start(3, "sh", "-c", KILL_GIVEN)
+    assert local.stdout.readline() == remote.stdout.readline() == b"started\n"
     run_in_ramdisk(trio, other, HOLD)
     set_fault(trio, other, f"{point} wait")
-    killing = trio.start(node, "env", "SSI_PROC=local", "sh", "-c", KILL_CRIU)
-    move(trio, child, 2)
-    assert killing.communicate()[0] == b"137\n1\n"
+    moving = trio.start(3, "migrate", "2", child)
+    try:
+        status, criu = tell(local, b"")
+        assert status == b"137"
+        if node == 2:  # the PID of the source's CRIU is private to its node
+            assert tell(remote, criu) == [b"1"]
+    finally:
+        local.communicate(b"\n")
+        remote.communicate(b"none\n")
+    moving.communicate()
+    assert moving.returncode == 0
+    assert trio.run(3, "where_pid", child) == "2\n"
     assert parent.ask("poll") == ["0", "0"]
 
 
