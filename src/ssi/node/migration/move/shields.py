@@ -2,9 +2,9 @@
 """Keeps users, root included, from killing CRIU while it works.
 
 In some phases of a dump or a restore, the process would die with CRIU. The cluster's /proc
-therefore omits CRIU, so that `pkill` does not find it, and other nodes cannot signal it. A
-local `kill` of its PID waits until the migration is over. ssid itself kills a CRIU that makes no
-progress.
+therefore omits CRIU while it works, so that `pkill` does not find it, and other nodes cannot signal
+it. A local `kill` of its PID waits until the migration is over. ssid itself kills a CRIU that makes
+no progress.
 """
 
 from __future__ import annotations
