@@ -102,6 +102,25 @@ def test_a_node_dies(way, point, who, outcome):
     run(play)
 
 
+@pytest.mark.parametrize("is_tree", [False, True], ids=["process", "tree"])
+@pytest.mark.parametrize("effects", range(1, 20))
+def test_a_stopped_process_survives_whenever_the_homes_ssid_dies(effects, is_tree):
+    """A stopped ghost does not connect to the new ssid."""
+
+    async def play(story, nodes):
+        story.fork(PID)
+        migrate = story.move_tree if is_tree else story.move
+        assert not await migrate(PID, nodes[2])
+        story.stop()
+        await story.settle()
+        story.kill_ssid(PID, nodes[1], effects)
+        migrate(PID, nodes[1], 2)
+        await story.settle()
+        assert story.where(PID) in {1, 2}
+
+    run(play)
+
+
 def test_a_move_home_succeeds_for_its_caller_although_the_homes_ssid_dies():
     async def play(story, nodes):
         await move(story, PID, 2)

@@ -15,7 +15,8 @@ import signal
 from collections.abc import AsyncIterator
 
 from ssi.common.errors import SsiError
-from ssi.node.base.waiting import wait_at_most
+from ssi.node.base.waiting import wait_at_most, wait_until
+from ssi.node.cluster.rpc import FOREVER_S
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import PluginAnswer, Question, Verdict, make_criu, make_ghost
 from ssi.node.migration.criu.watched import Fate, Watched, wait_first
@@ -210,7 +211,16 @@ class InPlaceRestores:
 
     async def _wait_back(self, ghost: Cell[Ghost], *, stopped: bool) -> None:
         """Wait until the process is a ghost again; stop the ghost if `stopped`."""
-        await self._ghosts.wait_for(lambda: ghost.now.is_settled)
+
+        def is_back() -> bool:
+            now = ghost.now
+            # A stopped ghost cannot connect, for example to an ssid that has restarted.
+            return now.is_settled or (
+                self._kernel.is_stopped(now.pid)
+                and self._criu.find_fate(now.pid, now.start_time) is Fate.GHOST
+            )
+
+        await wait_until(is_back, timeout_s=FOREVER_S)
         if stopped and ghost.now.kind is not GhostKind.INTERMEDIATE:  # nothing would continue it
             await self._ghosts.stop_again(ghost)
 
