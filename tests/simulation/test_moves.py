@@ -451,6 +451,32 @@ def test_a_ghost_that_stands_still_lets_no_parent_collect_its_child_twice(late):
     run(play)
 
 
+@pytest.mark.parametrize("moves_on", [False, True], ids=["stays", "moves on"])
+@pytest.mark.parametrize(("home", "reboots"), [(1, True), (2, True), (2, False)])
+def test_a_groups_signal_reaches_a_member_that_has_lost_its_ghost(home, reboots, moves_on):
+    """No ghost in the group leads to the member's node."""
+
+    async def play(world):
+        story = Story(world)
+        await story.begin()
+        await move(story, PID, home)
+        child = story.fork(PID)
+        await move(story, child, 3)
+        story.exit(PID)
+        await story.settle()
+        world.nodes[home].crash(reboots=reboots)
+        await story.settle()
+        if moves_on:
+            await move(story, child, 3 - home)
+        story.signal_group()
+        await story.settle()
+        [process] = world.list_running(child)
+        assert len(process.received) == 1
+
+    for seed in SEEDS:
+        simulate(play, seed)
+
+
 async def lose_tie(story, loss):
     """Return a child on node 3 whose parent, on node 1, has lost its remnant on node 2."""
     await move(story, PID, 2)

@@ -76,6 +76,7 @@ class Newcomer:
             boot=spec.boot,
             tty=spec.tty,
             pinned=spec.pinned,
+            held=spec.held,
             devices=spec.devices,
             ghost_pid=spec.ghost_pid,
         )

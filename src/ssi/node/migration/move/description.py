@@ -91,6 +91,7 @@ class Describer:
             unit=self._kernel.read_cgroup(pid),
             stops=None if member is departure.first else self._kernel.read_stops(pid),
             shown_parent=self._kernel.read_shown_parent(pid),
+            held=bool(body and body.now.held),
         )
 
     def list_children(self, departure: Departure, member: Leaver) -> list[Child]:

@@ -87,3 +87,5 @@ class Spec(Record):
     """For a descendant: which of its stops the parent has waited for."""
     shown_parent: Natural = 0
     """The result of the process's getppid()."""
+    held: bool = False
+    """Whether the process's ghost is a replacement ghost."""

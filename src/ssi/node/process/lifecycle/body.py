@@ -142,6 +142,11 @@ class Body(TableEntry):
         return self.phase is BodyPhase.GONE
 
     @property
+    def has_ghost_in_group(self) -> bool:
+        """Whether a ghost leads a group's signal to the body. A replacement has its own group."""
+        return bool(self.home) and not self.held
+
+    @property
     def runs(self) -> bool:
         """Whether the body runs here."""
         return (
@@ -297,6 +302,7 @@ def on_reclaim(body: Body, new: Body) -> Body:
         boot=new.boot,
         tty=new.tty,
         pinned=new.pinned,
+        held=new.held,
         phase=BodyPhase.ARRIVING,
         before=BodyPhase.LEFT,
         leave=Leave.NONE,

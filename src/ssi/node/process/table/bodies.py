@@ -167,6 +167,7 @@ class Bodies(Driver[Body]):
             self._tasks.spawn(self._take_locks())
         if not body.now.pid or body.now.status is not None:
             return
+        self._tasks.spawn(self.report_groups(0))
         await self._orphan(body)
         for pid in self._list_targets(body, from_terminal=True) if body.now.tty else ():
             self._kernel.kill(pid, signal.SIGHUP)
@@ -314,6 +315,8 @@ class Bodies(Driver[Body]):
         """Mark the body as running, and start reporting its state to the ghost."""
         self.watch_below(body.now.pid)
         self.apply(body, life.on_begin, self._kernel.find_start(body.now.pid))
+        if not body.now.has_ghost_in_group:
+            self._tasks.spawn(self.report_groups(0))
 
     async def wait_end(self, body: Cell[Body]) -> None:
         """Wait for the exit of a body for which `begin` has not been called."""
@@ -396,6 +399,8 @@ class Bodies(Driver[Body]):
                     uid = self._kernel.read_caller(body.now.pid).uids[0]
                     ours.append(messages.HoldGhost(body.now.id, body.now.known_as, uid))
                     self.apply(body, life.on_home, node)
+        if ours:
+            self._tasks.spawn(self.report_groups(0))
         return ours
 
     # -- descriptors -----------------------------------------------------------------------------

@@ -81,7 +81,8 @@ class Groups(Driver[GroupPeer]):
 
     def _scan(self) -> set[int]:
         """Return the groups and sessions whose local members their home nodes may not find."""
-        skipped = self._parent_proxies.pids | {body.pid for body in self._bodies.all}
+        found = {body.pid for body in self._bodies.all if body.has_ghost_in_group}
+        skipped = self._parent_proxies.pids | found
         numbers: set[int] = set()
         for pid in self._kernel.list_pids():
             if origin_of(pid) and pid not in skipped:
