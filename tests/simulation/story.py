@@ -222,7 +222,8 @@ class Story:
                 seems_stopped = self.home.processes[PID].change == STOPPED
                 assert seems_stopped == process.is_stopped, "the parent has a wrong state"
             if not process.is_stopped:
-                assert self.accepted[pid] <= process.received, f"a signal is lost for {pid}"
+                expected = self.accepted[pid] - world.crashed_signals
+                assert expected <= process.received, f"a signal is lost for {pid}"
 
     def _may_lose_status(self, pid):
         """Return whether docs/reference/limits/migration.md lets a child's status get lost.

@@ -94,6 +94,8 @@ class World:
         """The wait statuses that its parent has collected, for each PID."""
         self.failures, self.history, self.connections, self.landings = [], [], [], {}
         self.starts = self.crashes = 0
+        self.crashed_signals = set()
+        """The signals that were pending in a kernel when it crashed."""
         self.restarts = set()
         """The nodes whose ssid has died."""
         self._tasks, self._loop = {}, asyncio.get_running_loop()
@@ -227,6 +229,7 @@ class Node:
             self.world.crashes += 1
             for process in self.processes.values():
                 process.status = signal.SIGKILL
+                self.world.crashed_signals.update(process.pending)
             self.is_up, self.processes = False, {}
             self.kill_ssid()
             self.world.spawn(self._fence(reboots))
