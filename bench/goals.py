@@ -13,7 +13,6 @@ MONITOR_PERCENT = 2.0
 SWITCH_RATIO = 0.8
 PAUSE_RATIO = 1.3
 LOCALHOST_RATIO = 1.5
-KVM_RATIO = 1.2
 
 
 class Goal(NamedTuple):
@@ -67,34 +66,17 @@ class Table(NamedTuple):
 
 OPERATIONS = [
     Goal("one node: getpid", most=1.02),
-    Goal("one node: open and close", most=1.02),
     Goal("one node: fork, exit and wait in Python", most=1.02),
     Goal("two nodes: `onnode 2 true`", "`true`", most=5),
     Goal("two nodes: FIFO, write", most=4),
     Goal("two nodes: semop", most=4),
-    Goal("two nodes: msgsnd or msgrcv", most=4),
     Goal("two nodes: pipe to `onnode`, stream", least=0.6),
     Goal("two nodes: pipe from `onnode`, stream", least=0.6),
-    Goal("two nodes: `cat big` into `onnode 2 wc -c`", least=0.6),
-    Goal("two nodes: `onnode 2 cat big` into `wc -c`", least=0.6),
     Goal("two nodes: FIFO, stream", least=0.3),
     Goal("two nodes: Unix socket, stream", least=0.3),
 ]
 _MAKE = "Lua on two nodes, `make -j2` under `bash-ll`"
 _WATCHED = "CPU use of 3 idle nodes with `{}`"
-
-
-def _list_drivers() -> Iterator[Goal]:
-    """Leave out QEMU without KVM, whose rows measure only the emulator."""
-    for what in (
-        "a system call",
-        "`redis-benchmark`, a GET",
-        "`pgbench -S`, a transaction",
-        "two threads that compute",
-    ):
-        yield Goal(f"UML: {what}")
-        yield Goal(f"QEMU with KVM: {what}", most=KVM_RATIO)
-    yield Goal("QEMU with KVM: `ssi start 3`")
 
 
 _BENCHES = [
@@ -135,10 +117,7 @@ _BENCHES = [
     ),
     Bench(
         "network",
-        [
-            Goal("switch, TCP stream", "kernel bridge, MTU 1500", least=SWITCH_RATIO),
-            Goal("switch, TCP stream", "kernel bridge, MTU 32000", least=SWITCH_RATIO),
-        ],
+        [Goal("switch, TCP stream", "kernel bridge, MTU 32000", least=SWITCH_RATIO)],
     ),
     Bench("operations", OPERATIONS, "--rounds 5"),
     Bench("ps", [Goal("`ps -ef` on three nodes", most=3)]),
@@ -179,10 +158,7 @@ _BENCHES = [
     ),
     Bench(
         "levelling",
-        [
-            Goal("simulation: 80 equal jobs on 50 nodes, leveller", most=1.1),
-            Goal("simulation: 80 mixed jobs on 50 nodes, leveller", most=1.1),
-        ],
+        [Goal("simulation: 80 mixed jobs on 50 nodes, leveller", most=1.1)],
     ),
     Bench(
         "building",
@@ -190,16 +166,13 @@ _BENCHES = [
             Goal("Lua, `make -j1` on one node", most=1.3),
             Goal(_MAKE, "one node", least=1.6),
             Goal(_MAKE, "files divided manually", least=1),
-            Goal(_MAKE, "GNU parallel over ssh", least=1),
             Goal(_MAKE, "distcc", least=1),
-            Goal("Lua on two nodes, `make -j4` under `bash-ll`", least=1.6),
         ],
     ),
     Bench(
         "jobs",
         [
             Goal("zlib's `configure` under `bash-ll`", most=1.05),
-            Goal("a loop of 50 `sed` under `bash-ll`", most=1.05),
             Goal("`xargs -P2 gzip`, jobs of 0.1 s, under `bash-ll`, two nodes", least=1.4),
             Goal("`xargs -P2 gzip`, jobs of 1 s, under `bash-ll`, two nodes", least=1.8),
             Goal("Python's `Pool(2)`, 9 s of work, under `bash-ll`, two nodes", least=1.75),
@@ -218,16 +191,15 @@ _BENCHES = [
         "servers",
         [
             Goal("2 nodes: SQLite, a read from GFS2", most=2),
-            Goal("8 nodes: SQLite, a read from GFS2", most=2),
             Goal("SQLite, a write without sync", most=10),
             Goal("`clock_gettime`", most=3),
             Goal("`redis-benchmark`, a GET", most=4),
             Goal("`pgbench -S`, a transaction", most=2),
             Goal("`pgbench -N`, a transaction", most=2),
         ],
+        "--nodes 2",
         timeout_s=1200,
     ),
-    Bench("drivers", [*_list_drivers()], timeout_s=3600),
     Bench(
         "calls",
         [

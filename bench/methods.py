@@ -24,7 +24,7 @@ the same root file system without any cluster software.""",
         "Starting a test",
         """
 A new `pytest` process starts a cluster from a cached root image, and runs one command. The baseline
-also copies a root image. Rows for standalone nodes, if present, measure from the end of one test
+also copies a root image. The rows for standalone nodes measure from the end of one test
 until each node of the next test has run a command. Those nodes boot during the previous test.""",
     ),
     "replay": Method(
@@ -49,16 +49,16 @@ rows of the monitors include the nodes, the supervisor and the monitor, but not 
     "network": Method(
         "The network between nodes",
         """
-Two UML kernels without cluster software exchange data through this project's switch. The baselines
-are a kernel bridge with the usual frames, and one with frames as large as the switch's.""",
+Two UML kernels without cluster software exchange data through this project's switch. The baseline
+is a kernel bridge with frames as large as the switch's.""",
     ),
     "operations": Method(
         "System calls and interprocess communication",
         """
 The rows for one node compare a user's process with a process in the ramdisk, whose calls bypass the
 cluster software. In the rows for two nodes, the object or the other end is on the second node. The
-TCP round trip is an echo of 64 bytes between the same nodes. A stream has 1024 pieces of 64 KiB.
-`big` is a cached file of 40 MB, and its rows include the start of the programs.""",
+TCP round trip is an echo of 64 bytes between the same nodes. A stream has 1024 pieces of
+64 KiB.""",
     ),
     "ps": Method(
         "Listing processes",
@@ -112,14 +112,14 @@ knows all loads immediately, and moves jobs at no cost.""",
         "A parallel build",
         """
 The benchmark compiles the 34 files of Lua 5.4 with `-O2`, and links them. When the files are
-*divided manually*, each node compiles every second file. GNU parallel and distcc run one job on
-each node. The host runs the nodes' compiler in a user namespace.""",
+*divided manually*, each node compiles every second file. distcc runs one job on each node.
+The host runs the nodes' compiler in a user namespace.""",
     ),
     "jobs": Method(
         "Spreading jobs over two nodes",
         """
 The same command runs under `bash-ll`, which uses both nodes, and under bash, which uses one. The
-first two rows show the overhead for commands that are too short to gain. The files for gzip are in
+first row shows the overhead for commands that are too short to gain. The files for gzip are in
 one directory, and are sized so that a job alone takes the stated time. The pool has 32 tasks.""",
     ),
     "files": Method(
@@ -132,16 +132,9 @@ journal size.""",
     "servers": Method(
         "Databases",
         """
-Debian's SQLite, Redis and PostgreSQL run with their clients on the first of two nodes, unless the
-row gives another size. The host runs the same programs on one CPU. `redis-benchmark` uses 50
-clients, and `pgbench` two. Each value is the total time divided by the number of requests.""",
-    ),
-    "drivers": Method(
-        "Drivers",
-        """
-One node of each driver runs the same programs as the host. The node and the host use two CPUs for
-the threads, and one for the other rows. QEMU's start is compared with that of UML. On a host
-without KVM the rows of [QEMU](../docs/guide/qemu.md) stay empty.""",
+Debian's SQLite, Redis and PostgreSQL run with their clients on the first of two nodes. The host
+runs the same programs on one CPU. `redis-benchmark` uses 50 clients, and `pgbench` two. Each value
+is the total time divided by the number of requests.""",
     ),
     "calls": Method(
         "Local calls in a large cluster",

@@ -145,8 +145,6 @@ def test_each_figure_has_a_goal_and_a_bench_that_imports():
     for bench in importlib.import_module("bench.goals").FIGURES.benches:
         assert importlib.import_module(f"bench.{bench.name}").main
         without = [goal.what for goal in bench.goals if not goal.render("")]
-        if bench.name == "drivers":  # these rows are there for comparison
-            without = [one for one in without if not one.startswith("UML: ") and "start" not in one]
         if bench.name == "replay":  # only an idle hour has a goal; the others tell what to expect
             without = [one for one in without if one.startswith("3 standalone nodes, idle")]
         assert not without
