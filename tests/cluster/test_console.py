@@ -180,7 +180,7 @@ def test_a_crash_ends_the_session_and_says_so(shell: Terminal, duo: Cluster) -> 
     duo.crash(1)
     status, said = shell.end()
     assert status == LOST
-    assert "ssi: node1 has stopped\r\n" in said
+    assert "\nssi: node1 has stopped\r\n" in said
 
 
 def test_a_console_without_a_terminal_is_only_read(fresh: Cluster) -> None:

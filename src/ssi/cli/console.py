@@ -34,6 +34,8 @@ def run(args: argparse.Namespace) -> int:
         talk(f"Connected to the console of {name}; press Ctrl-] to detach")
     while (end := attach_console(place, node)).lost:
         if not end.reboots:
+            if sys.stdin.isatty():
+                talk("")  # the node may have stopped in the middle of a line
             raise NodeLost(f"{name} has stopped")
         talk(f"\n{name} is rebooting")
         _wait_up(place, node)
