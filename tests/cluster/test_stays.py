@@ -322,7 +322,11 @@ timeout -s KILL --foreground 1 sh -c "kill -9 $pid"; echo $? $pid
 read -r _; rm /root/held
 """
 
-KILL_GIVEN = 'echo started; read -r pid; kill -9 "$pid" 2>/dev/null; echo $?'
+KILL_GIVEN = """
+echo started; read -r pid
+kill -0 "$pid" 2>/dev/null; found=$?
+timeout -s KILL --foreground 2 sh -c "kill -9 $pid" 2>/dev/null; echo $found $?
+"""
 
 
 def tell(process: subprocess.Popen[bytes], line: bytes) -> list[bytes]:
@@ -352,7 +356,8 @@ def test_root_cannot_kill_it_by_killing_criu(trio, parent, node, other, point) -
         status, criu = tell(local, b"")
         assert status == b"137"
         if node == 2:  # the PID of the source's CRIU is private to its node
-            assert tell(remote, criu) == [b"1"]
+            # A new ssid asks all nodes before it reports ESRCH, so the second kill may block.
+            assert tell(remote, criu) in ([b"1", b"1"], [b"1", b"137"])
     finally:
         local.communicate(b"\n")
         remote.communicate(b"none\n")
