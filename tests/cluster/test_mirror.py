@@ -16,6 +16,32 @@ from support.journal import check_records, start_writers, wait_for_records
 
 BLOCK = 1 << 20
 
+# A real-time process that watches /dev runs while the kernel is still adding the disk.
+CONNECT_AND_OPEN = """
+import contextlib, ctypes, os, sys, uuid
+from pathlib import Path
+sys.path.insert(0, "/usr/lib/ssi")
+from ssi.node.services.mirror import nvme
+
+IN_CREATE = 0x100
+libc = ctypes.CDLL(None)
+events = libc.inotify_init()
+assert libc.inotify_add_watch(events, b"/dev", IN_CREATE) > 0
+
+def connect(export, boot):
+    while True:
+        with contextlib.suppress(FileNotFoundError):
+            return nvme.connect(export, boot, 10)
+        os.read(events, 4096)
+
+export, boot = nvme.Export("test", 1, 4420), str(uuid.uuid4())
+nvme.serve(export, Path("/dev/md50"))
+os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
+for _ in range(5):
+    connect(export, boot).open("rb").close()
+    nvme.disconnect(nvme.list_connected()[export], dead=False)
+"""
+
 
 @pytest.fixture
 def mirrored(ssi):
@@ -81,6 +107,11 @@ def test_each_half_dies_in_turn_and_no_record_is_lost(mirrored):
     mirrored.crash(2)
     go_on(writers, 3)
     assert not check_records(mirrored, writers, reader=1)
+
+
+def test_a_disk_can_be_opened_as_soon_as_it_is_connected(mirrored):
+    done = mirrored.try_run(1, "python3", "-c", CONNECT_AND_OPEN, ramdisk=True)
+    assert done.status == 0, done.err
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import errno
 import hashlib
+import re
 from pathlib import Path
 
 from ssi.common.addresses import node_address
@@ -106,9 +107,11 @@ def connect(export: Export, boot: str, alive_s: int) -> Path:
             fabrics.write(options.encode())
     controller = list_connected().get(export)
     for path in controller.glob("nvme*c*n*") if controller else ():
-        device = Path("/dev", f"{path.name.partition('c')[0]}n{path.name.rpartition('n')[2]}")
-        if device.exists():
-            return device
+        numbers = re.sub(r"^nvme|c\d+", "", path.name)
+        # The block device appears in /dev before it can be opened, and the generic device after.
+        # A trial open could wait for a path that has just been lost.
+        if Path(f"/dev/ng{numbers}").exists():
+            return Path(f"/dev/nvme{numbers}")
     raise FileNotFoundError(f"node{export.node} does not export a disk yet")
 
 
