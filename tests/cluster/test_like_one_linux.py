@@ -27,7 +27,7 @@ COMMANDS = {
     """'onnode -p 1 python3 /srv/suite.py results stays "$@"' - "$@" """,
     "moved": 'python3 /srv/suite.py results moved "$@" >moves && [ "$(cat moves)" -gt 0 ]',
 }
-TIMED = re.compile(r"Timerfd|leak_fast_process|timeout|Timeout")
+TIMED = re.compile(r"Timerfd|leak_fast_process|timeout|Timeout|test_repr_r?lock")
 """These tests allow less time for a step than a move or a start on another node takes."""
 
 
