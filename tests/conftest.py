@@ -13,9 +13,12 @@ import pytest
 
 from support.marks import is_short
 from support.pauses import Pauses
+from support.portable import add_missing_calls
 from support.results import Recorder, read_durations
 
 AGAIN_S = 30
+
+add_missing_calls()
 
 # No example is timed: the host may be busy. Examples may share a test's directory.
 hypothesis.settings.register_profile(

@@ -102,7 +102,7 @@ def test_list_of_packages_refuses_an_unknown_need() -> None:
 
 
 def test_the_host_calls_nothing_that_condas_python_lacks() -> None:
-    missing = re.compile(r"\b(os\.(memfd_create|pidfd_open|copy_file_range)|signal\.pidfd_)")
+    missing = re.compile(r"\b(os|signal)\.(memfd_create|MFD_|pidfd_|P_PIDFD|copy_file_range)")
     files = (
         path
         for name in ("host", "cli", "common", "testing", "web")

@@ -7,6 +7,7 @@ host's /usr, read-only. Under root, its users are unprivileged users of the host
 
 from __future__ import annotations
 
+import codecs
 import ctypes
 import fcntl
 import gc
@@ -117,7 +118,7 @@ def _map_users(pid: int) -> str:
             program = find_tool(f"new{kind}map", "uidmap")
             argv = [program, str(pid), "0", str(own), "1", str(USER), first, "1"]
             subprocess.run(argv, check=True)
-    except (KeyError, StopIteration):
+    except KeyError, StopIteration:
         return "this user has no subordinate IDs"
     except (OSError, subprocess.CalledProcessError) as error:
         return str(error)
@@ -161,6 +162,7 @@ def _run_init(name: str, binary: bytes, function: Callable[[], object]) -> tuple
     try:
         call_libc("prctl", _SET_DEATH_SIGNAL, ctypes.c_ulong(signal.SIGKILL))
         assert not _list_namespaces() & _OF_HOST
+        codecs.lookup("idna")  # getaddrinfo() needs it, and Python's library may be outside /usr
         _enter_root()
         Path(name).write_bytes(binary)
         Path(name).chmod(0o755)

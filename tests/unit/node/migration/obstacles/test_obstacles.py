@@ -8,7 +8,6 @@ import os
 import re
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -48,7 +47,7 @@ def usual() -> Usual:
 def running(code: str) -> Iterator[subprocess.Popen[str]]:
     """A process that has run `code`, and waits."""
     with subprocess.Popen(
-        [sys.executable, "-c", HEAD + code + TAIL],
+        ["/usr/bin/python3", "-c", HEAD + code + TAIL],  # a portable build lacks some calls
         cwd="/",
         text=True,
         stdin=subprocess.PIPE,
