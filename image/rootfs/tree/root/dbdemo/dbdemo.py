@@ -18,6 +18,8 @@ import select
 import sys
 import termios
 import time
+from pathlib import Path
+from typing import Any, BinaryIO
 
 import ssi.api
 
@@ -28,10 +30,10 @@ LOCAL_MODES = 3  # index in the result of tcgetattr
 class Keys:
     """A terminal that gives each key at once, and does not show it."""
 
-    def __init__(self):
-        self._usual = None
+    def __init__(self) -> None:
+        self._usual: list[Any] | None = None
 
-    def want(self):
+    def want(self) -> None:
         """Set the terminal's modes, before each use.
 
         A shell restores the usual settings when the demo is stopped, and after `restart` the demo
@@ -48,26 +50,26 @@ class Keys:
             settings[LOCAL_MODES] &= ~(termios.ICANON | termios.ECHO)
             termios.tcsetattr(0, termios.TCSANOW, settings)
 
-    def give_back(self):
+    def give_back(self) -> None:
         """Give the terminal its usual settings."""
         if self._usual:
             termios.tcsetattr(0, termios.TCSANOW, self._usual)
 
 
-def read_key():
+def read_key() -> str:
     """Return the key that has been pressed, "" if none has."""
     ready, _, _ = select.select([0], [], [], 0)
     return os.read(0, 1).decode("latin-1") if ready else ""
 
 
-def compute():
+def compute() -> None:
     """Work hard for a second."""
     end = time.monotonic() + 1
     while time.monotonic() < end:
         pass
 
 
-def move_to(node):
+def move_to(node: int) -> None:
     """Move to a node; or stay, and say why."""
     try:
         ssi.api.migrate(node)
@@ -75,13 +77,13 @@ def move_to(node):
         print(f"cannot move to node {node}: {error}", flush=True)
 
 
-def choose_node():
+def choose_node() -> int:
     """Return one of the other nodes that are up; this one if there are none."""
     here = ssi.api.node_number()
     return random.choice([node for node in ssi.api.membership().up if node != here] or [here])
 
 
-def run(file, keys):
+def run(file: BinaryIO, keys: Keys) -> None:
     """Process records until the user quits."""
     wanders = False
     count = 0
@@ -105,13 +107,13 @@ def run(file, keys):
             move_to(choose_node())
 
 
-def main():
+def main() -> None:
     """Open the file whose name is given."""
     if len(sys.argv) != 2:
         sys.exit("usage: dbdemo.py FILE")
     # Without a buffer: the offset is that of the record which is next.
     keys = Keys()
-    with open(sys.argv[1], "rb", buffering=0) as file, contextlib.ExitStack() as at_end:
+    with Path(sys.argv[1]).open("rb", buffering=0) as file, contextlib.ExitStack() as at_end:
         at_end.callback(keys.give_back)
         keys.want()
         run(file, keys)
