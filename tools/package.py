@@ -105,7 +105,7 @@ requires-python = ">=3.11"
 dependencies = ["ssi=={version}"]
 
 [build-system]
-requires = ["hatchling>=1.27"]
+requires = ["hatchling>=1.33"]
 build-backend = "hatchling.build"
 
 [tool.hatch.build.targets.wheel]

@@ -273,7 +273,7 @@ def test_condas_python_serves_on_both_hosts(ssi, person, hosts):
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
         Path(directory).chmod(0o755)
         top = Path(directory, "conda")
-        create = "micromamba", "create", "-qy", "-c", "conda-forge", "python=3.14", "pip"
+        create = "micromamba", "create", "-qy", "-c", "conda-forge", "python=3.15", "pip"
         subprocess.run([*create, "-p", top], check=True)
         subprocess.run([top / "bin/pip", "-q", "install", TOP], check=True)
         hosts[0].run("mount -t tmpfs none /usr/local/bin")
@@ -289,7 +289,7 @@ def test_condas_python_serves_on_both_hosts(ssi, person, hosts):
                     if words.startswith("python3 -ISc")
                 ]
                 assert {Path(f"/proc/{pid}/exe").readlink().name for pid in agents} == {
-                    "python3.14"
+                    "python3.15"
                 }
                 cluster.crash(2)
                 cluster.run(1, "touch", "survived")

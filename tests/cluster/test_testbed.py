@@ -161,7 +161,7 @@ def test_a_skew_neither_spreads_nor_is_corrected(unharmed):
         kill_daemon(unharmed, other.number)
         wait_until(lambda: answers(unharmed, other.number))
         third.run("sleep", 9)  # each node compares the clocks in that time
-        assert all(map(is_ahead, (leader, other, third), (3600, -30, 0)))
+        assert all(map(is_ahead, (leader, other, third), (3600, -30, 0), strict=True))
     assert all(is_ahead(node, 0) for node in unharmed.nodes)
 
 
@@ -172,7 +172,7 @@ def test_a_drift_neither_spreads_nor_is_corrected(unharmed):
         began = time.monotonic()
         third.run("sleep", 25)
         gain_s = (time.monotonic() - began) / 10
-        assert all(map(is_ahead, (leader, other, third), (gain_s, -gain_s, 0)))
+        assert all(map(is_ahead, (leader, other, third), (gain_s, -gain_s, 0), strict=True))
     assert all(is_ahead(node, 0) for node in unharmed.nodes)
 
 

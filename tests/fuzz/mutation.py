@@ -6,9 +6,6 @@ from __future__ import annotations
 import contextlib
 import random
 import socket
-from typing import TypeVar
-
-T = TypeVar("T")
 
 EDGES = tuple(
     sorted(
@@ -24,7 +21,7 @@ EDGES = tuple(
 class Dice(random.Random):
     """A seeded source of choices."""
 
-    def pick(self, *choices: T) -> T:
+    def pick[T](self, *choices: T) -> T:
         """Return one of the arguments."""
         return self.choice(choices)
 

@@ -33,24 +33,30 @@ def run(*argv, cwd=TOP):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_lowest_versions_work(tmp_path):
+def install_lowest(base, venv, *others):
+    """Return the interpreter of a new environment that has the lowest versions."""
     wanted = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]["dependencies"]
     assert all(">=" in one for one in wanted)
     lowest = [one.replace(">=", "==") for one in wanted]
-    runners = [f"{name}=={importlib.metadata.version(name)}" for name in RUNNERS]
-    python = tmp_path / "bin/python"
-    run(sys.executable, "-m", "venv", "--without-pip", tmp_path)
+    python = venv / "bin/python"
+    run(base, "-m", "venv", "--without-pip", venv)
     run(
-        sys.executable,
-        "-m",
-        "pip",
-        "--python",
-        python,
-        "install",
-        "--no-compile",
-        *lowest,
-        *runners,
+        sys.executable, "-m", "pip", "--python", python, "install", "--no-compile", *lowest, *others
     )
+    return python
+
+
+def test_all_modules_load_in_debians_python(tmp_path):
+    python = install_lowest("/usr/bin/python3", tmp_path, "pytest")
+    files = (path.relative_to(TOP / "src") for path in TOP.glob("src/ssi/**/*.py"))
+    modules = [".".join(path.with_suffix("").parts) for path in files if path.stem[:2] != "__"]
+    run(python, "-Bc", f"import {', '.join(modules)}\n{OTHERS}", cwd=TOP / "src")
+    run(python, "-Bm", "ssi", "start", "--help", cwd=TOP / "src")
+
+
+def test_the_lowest_versions_work(tmp_path):
+    runners = [f"{name}=={importlib.metadata.version(name)}" for name in RUNNERS]
+    python = install_lowest(sys.executable, tmp_path, *runners)
     # An old package may use what a newer package deprecates.
     options = "-p", "no:cacheprovider", "-W", "ignore::DeprecationWarning"
     run(python, "-P", "-m", "pytest", *options, *(f"tests/unit/{name}" for name in USERS))

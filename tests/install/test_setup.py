@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -99,7 +100,7 @@ def test_another_distribution_is_sent_to_the_doctor(tools: Path) -> None:
 
 def test_requirements_are_those_of_the_project() -> None:
     done = subprocess.run(
-        ["/usr/bin/python3", TOP / "tools/requirements.py", TOP / "pyproject.toml", "dev"],
+        [sys.executable, TOP / "tools/requirements.py", TOP / "pyproject.toml", "dev"],
         check=True,
         capture_output=True,
         text=True,
@@ -107,3 +108,39 @@ def test_requirements_are_those_of_the_project() -> None:
     names = [line.partition(">")[0] for line in done.stdout.splitlines()]
     assert {"rich", "shtab", "pytest", "mypy"} <= set(names)
     assert os.linesep.join(names).islower()
+
+
+@pytest.fixture
+def old_venv(tmp_path):
+    """A working environment of Debian's Python, as an earlier `make setup` left it."""
+    subprocess.run(["/usr/bin/python3", "-m", "venv", tmp_path / "venv"], check=True)
+    if read_version(tmp_path / "venv/bin/python") >= sys.version_info[:2]:
+        pytest.skip("Debian's Python is not older than the one that runs the tests")
+    return tmp_path / "venv"
+
+
+def read_version(python):
+    said = subprocess.check_output([python, "-V"], text=True)
+    return tuple(map(int, said.split()[1].split(".")[:2]))
+
+
+def make_venv(python, venv):
+    argv = [TOP / "tools/make-venv", python, venv]
+    return subprocess.run(argv, check=False, capture_output=True, text=True)
+
+
+def test_an_environment_of_another_python_is_replaced_once(old_venv):
+    assert make_venv(sys.executable, old_venv).returncode == 0
+    assert read_version(old_venv / "bin/python") == sys.version_info[:2]
+    (old_venv / "kept").touch()
+    assert make_venv(sys.executable, old_venv).returncode == 0
+    assert (old_venv / "kept").exists()
+
+
+@pytest.mark.parametrize("python", ["/usr/bin/python3", "/nowhere/python3"])
+def test_an_unsuitable_python_is_refused_and_the_environment_stays(old_venv, python):
+    refused = make_venv(python, old_venv)
+    wanted = (TOP / ".python-version").read_text().strip()
+    assert refused.returncode == 1
+    assert refused.stderr.startswith(f"Python {wanted} or later is needed, but {python} is")
+    assert (old_venv / "bin/pip").exists()

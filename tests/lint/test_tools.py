@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from ssi.host.build.native import FLAGS, INCLUDES, WARNINGS
 from ssi.host.paths import NATIVE, TOP
 from support.tree import check_tool, list_scripts
 
-PYTHON = [name for name in ("src", "tests", "bench", "tools", "examples") if (TOP / name).is_dir()]
+PYTHON = "src", "tests", "bench", "tools", "examples", "image"
 SOURCE = [name for name in PYTHON if name != "tests"]
 
 IMPORTED = "src", "tests", "examples", "examples/etcd"
@@ -38,6 +39,12 @@ def test_mypy_finds_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     check_tool("mypy", "--explicit-package-bases", "--no-error-summary", *SOURCE)
 
 
+def test_mypy_finds_nothing_for_the_oldest_python() -> None:
+    project = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]
+    oldest = project["requires-python"].removeprefix(">=")
+    check_tool("mypy", "--no-error-summary", "--python-version", oldest, "src")
+
+
 def test_shellcheck_finds_nothing() -> None:
     scripts = [str(path) for path in list_scripts("sh", "bash")]
     assert any(script.endswith("bin/ssi") for script in scripts)
@@ -45,7 +52,7 @@ def test_shellcheck_finds_nothing() -> None:
 
 
 def test_codespell_finds_nothing() -> None:
-    others = "docs", "image", "native", *(path.name for path in TOP.glob("*.md"))
+    others = "docs", "native", *(path.name for path in TOP.glob("*.md"))
     # These are names of programs and of their commands, and words in the patched sources.
     names = "chage,filp,fle,iif,iput,nd,passt,pasta,reenable,rewriten,sems,struc"
     check_tool("codespell", "--ignore-words-list", names, "--skip=xterm", *PYTHON, *others)

@@ -31,7 +31,7 @@ def disk(tmp_path, monkeypatch):
     (tmp_path / "disk").write_bytes(bytes(1 << 20))
     try:
         device = run("losetup", "--find", "--show", tmp_path / "disk").strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("sbd needs a block device, and this host gives no loop device")
     try:
         run("sbd", "-d", device, "-1", "1", "-2", "0", "-4", str(WAIT_S), "create")

@@ -13,12 +13,11 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from ssi.testing import wait_until
 from support.clusters import Cluster
 
-A = TypeVar("A", bound="Actor")
 TIMEOUT_S = 60
 PORTS = itertools.count(4000)
 BUSY = {"open": 257, "read": 0, "write": 1, "close": 3, "poll": 7, "connect": 42, "accept": 288}
@@ -398,7 +397,7 @@ class Actor:
 
 
 @contextlib.contextmanager
-def acting_as(
+def acting_as[A: Actor](
     kind: type[A], cluster: Cluster, *nodes: int, via: int | None = None
 ) -> Iterator[list[A]]:
     """A process of that kind on each of `nodes`."""

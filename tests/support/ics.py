@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Daemons' internode communication on loopback, without TLS where Python lacks it."""
+"""Daemons' internode communication on loopback."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ import contextlib
 import dataclasses
 import json
 import socket
-import sys
+import ssl
 from collections.abc import AsyncIterator
 
 from ssi.common.wire import MAX_LINE, Message
 from ssi.node.cluster.ics.endpoints import Endpoints
 from ssi.node.cluster.ics.ics import Ics, Ping
-from ssi.node.cluster.ics.secure import KEY_BYTES, Security, make_security
+from ssi.node.cluster.ics.secure import KEY_BYTES, make_security
 from ssi.node.cluster.state.view import Node, NodeState, View
 
 CLUSTER = "small"
@@ -45,14 +45,6 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def no_security(_: bytes, __: str) -> Security:
-    """Return no protection: the tests are about the layers above TLS."""
-    return Security()
-
-
-security = make_security if sys.version_info >= (3, 13) else no_security
-
-
 @dataclasses.dataclass
 class Several:
     """Several daemons' parts in one process."""
@@ -75,7 +67,7 @@ class Several:
 
     async def start(self, node: int) -> None:
         """Start the daemon of `node`; all daemons know each other."""
-        ics = Ics(node, CLUSTER, boot(node), endpoints=self.endpoints, secure=security)
+        ics = Ics(node, CLUSTER, boot(node), endpoints=self.endpoints, secure=make_security)
         self.ics[node] = ics
         ics.set_key(KEY)
         self.tasks[node] = asyncio.create_task(ics.run())
@@ -135,7 +127,7 @@ class Stranger:
         async with asyncio.timeout(TIMEOUT_S):
             try:
                 line = await self._reader.readline()
-            except ConnectionError:
+            except ConnectionError, ssl.SSLError:  # OpenSSL answers a bare FIN with an alert
                 return None
         return dict(json.loads(line)) if line else None
 
@@ -153,9 +145,9 @@ async def stranger(several: Several, to: int, *, at: int) -> AsyncIterator[Stran
     own = several.endpoints.bind_own(at)
     own.setblocking(False)
     await asyncio.get_running_loop().sock_connect(own, (address(to), several.endpoints.port))
-    context = security(KEY, f"node{at}").open
+    context = make_security(KEY, f"node{at}").open
     reader, writer = await asyncio.open_connection(
-        sock=own, limit=MAX_LINE, ssl=context, server_hostname="" if context else None
+        sock=own, limit=MAX_LINE, ssl=context, server_hostname=""
     )
     try:
         yield Stranger(reader, writer)

@@ -13,7 +13,7 @@ import threading
 import types
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ssi.common import frames
 from ssi.common.addresses import CLUSTER_ADDRESS
@@ -24,8 +24,6 @@ from ssi.node.cluster.state.view import NodeState
 from ssi.node.daemon.commands import every  # noqa: F401 - declares the commands
 from ssi.node.daemon.commands.command import Invocation, serve_commands
 from ssi.node.userland.local import CommandHandler, LocalServer
-
-_T = TypeVar("_T")
 
 
 class SmallCluster:
@@ -61,15 +59,15 @@ class Serving:
     cluster: SmallCluster
     loop: asyncio.AbstractEventLoop
 
-    def call(self, function: Callable[[], _T]) -> _T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Call `function` where the server runs."""
 
-        async def run() -> _T:
+        async def run() -> T:
             return function()
 
         return self.wait(run())
 
-    def wait(self, coroutine: Coroutine[Any, Any, _T]) -> _T:
+    def wait[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Wait for `coroutine`, run where the server runs."""
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(10)
 

@@ -15,7 +15,7 @@ import pytest
 from ssi.host.paths import TOP
 
 NOT_OURS = {"__pycache__", ".venv", ".git", "xterm"}
-HIDDEN_BUT_OURS = {".ci", ".gitignore"}
+HIDDEN_BUT_OURS = {".ci", ".gitignore", ".python-version"}
 
 
 def list_files(directory: Path = TOP) -> Iterator[Path]:

@@ -16,7 +16,8 @@ def begin(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     loop = asyncio.get_running_loop()
     if sys.version_info >= (3, 12):
         return asyncio.Task(work, loop=loop, eager_start=True)
-    return loop.create_task(work)
+    else:  # noqa: RET505 - mypy skips only the other branch of a version check
+        return loop.create_task(work)
 
 
 class Tasks:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import socket
 from collections.abc import Coroutine
 from typing import Any
 
@@ -415,8 +416,8 @@ def test_one_address_has_few_connections_without_hello(caplog: pytest.LogCapture
         async with running(2) as several, contextlib.AsyncExitStack() as stack:
             for _ in range(gate.STRANGERS_EACH):
                 await stack.enter_async_context(stranger(several, 1, at=9))
-            async with stranger(several, 1, at=9) as other:
-                assert await other.wait_end() == []
+            with pytest.raises(ConnectionResetError):  # before the TLS handshake
+                await stack.enter_async_context(stranger(several, 1, at=9))
             await check_well(several)
 
     play(run())
@@ -535,9 +536,10 @@ def test_garbage_harms_nobody(pieces: list[bytes], greeted: bool, cut: int) -> N
                 if greeted:
                     await enter(other)
                     other.say(**CALL)
+                connection = other.writer.get_extra_info("socket")
                 other.write(b"".join(pieces) + b"\n")
-                with contextlib.suppress(OSError):
-                    other.writer.write_eof()
+                with contextlib.suppress(OSError):  # asyncio's TLS has no write_eof()
+                    connection.shutdown(socket.SHUT_WR)
                 await other.wait_end()
             await check_well(several)
 
