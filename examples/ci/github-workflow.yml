@@ -18,7 +18,7 @@ jobs:
 
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.15"
 
       - name: Install ssi
         run: pip install "${SSI_WHEEL:?set this variable to the wheel of ssi}" pytest

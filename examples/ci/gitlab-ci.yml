@@ -1,7 +1,7 @@
 # Add this job to .gitlab-ci.yml, and set one CI/CD variable of the project:
 #   SSI_WHEEL  the wheel of ssi: a file in the repository, or a URL
 fault-tests:
-  image: python:3.13-slim
+  image: python:3.15-slim
   timeout: 30 minutes
   # The cache keeps neither the holes of sparse files nor exact file times,
   # so tar packs the disk images.
