@@ -168,7 +168,7 @@ def older(person: Person, images: Images, request) -> Iterator[Ssi]:
     """`ssi` of a person who uses the older version, and has built its images."""
     commit = request.param
     top = person.home / commit / "top"
-    if not unpack_commit(commit, top, person.top / ".venv"):
+    if not unpack_commit(commit, top):
         pytest.skip(f"the history of this checkout does not reach back to {commit}")
     ssi = Ssi(Person(top.with_name("before"), top, person.uid), images)
     make_home(ssi.person, build_commit(commit, top))

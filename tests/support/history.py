@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
+import tomllib
 from pathlib import Path
 
 from ssi.host.build.deb import unpack_deb
@@ -25,15 +27,23 @@ WITH_PINNED_LINUX = frozenset({"0f81beba"})
 """The commits that fetch a fixed version of Linux themselves."""
 
 
-def unpack_commit(commit: str, top: Path, venv: Path) -> bool:
+def unpack_commit(commit: str, top: Path) -> bool:
     """Put a commit's files into `top`; return False if the history lacks the commit."""
     archive = subprocess.run(["git", "archive", commit], cwd=TOP, capture_output=True, check=False)
     if archive.returncode:
         return False
     top.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "-xC", top], input=archive.stdout, check=True)
-    (top / ".venv").symlink_to(venv)
+    _make_venv(top)
     return True
+
+
+def _make_venv(top: Path) -> None:
+    """Give an older version its own packages and Debian's Python, as its `make setup` did."""
+    wanted = tomllib.loads((top / "pyproject.toml").read_text())["project"]["dependencies"]
+    subprocess.run(["/usr/bin/python3", "-m", "venv", "--without-pip", top / ".venv"], check=True)
+    pip = sys.executable, "-m", "pip", "--python", top / ".venv/bin/python", "-q"
+    subprocess.run([*pip, "install", *wanted], check=True)
 
 
 def unpack_their_linux(directory: Path) -> Path:
