@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ssi.common.hostmessages import PROTOCOL_VERSION
+from ssi.node.cluster.ics.known import VERSION
 from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon
 
@@ -82,7 +82,7 @@ def log(cluster: Cluster, node: int = 2) -> str:
 def hello(at: Cluster, **fields: object) -> str:
     """Return the hello of node 1, with other fields than it should have."""
     boot = at.run(1, "cat", "/proc/sys/kernel/random/boot_id").strip()
-    right = {"is": "hello", "version": 3, "cluster": "ssi", "node": 1, "boot": boot}
+    right = {"is": "hello", "version": VERSION, "cluster": "ssi", "node": 1, "boot": boot}
     return json.dumps({**right, **fields})
 
 
@@ -133,7 +133,7 @@ def test_who_has_no_key_is_refused(trio: Cluster, key: str, order: dict[str, Any
     [
         (
             {"version": 1},
-            f"version 1 of the protocol, but this node speaks version {PROTOCOL_VERSION}",
+            f"the peer speaks version 1 of the protocol, but this node speaks version {VERSION}",
         ),
         (
             {"cluster": "other"},

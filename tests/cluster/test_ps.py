@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ssi.common.tools import BIN
+from ssi.common.tools import BIN, UNIT_LOGGER
 from ssi.testing import wait_until
 from support.clusters import Cluster, Result, kill_daemon
 from support.programs import render_sleep
@@ -46,7 +46,7 @@ def test_processes_of_all_nodes_and_each_once(trio: Cluster) -> None:
     wait_until(lambda: not table(trio).keys() & set(pids), "all have ended")
 
 
-OF_INIT = {f"{BIN}/agetty", f"{BIN}/busybox", "sshd:", f"{BIN}/logger"}
+OF_INIT = {f"{BIN}/agetty", f"{BIN}/busybox", "sshd:", UNIT_LOGGER}
 """Init starts these on each node: the console's login, the syslog, ssh and its logger."""
 
 
