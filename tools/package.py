@@ -200,7 +200,9 @@ def make_wheel(work: Path) -> Path:
 def install_library(wheel: Path, library: Path) -> None:
     """Unpack the wheel with its Python packages, whose versions in Debian 12 are too old."""
     pure = [one for one in PROJECT["dependencies"] if not one.startswith("zstandard")]
-    install = [*PIP, "install", "--no-compile", "--upgrade", "--target", str(library)]
+    # pip evaluates markers such as `python_version < "3.13"` for the interpreter that it runs in.
+    pip = *PIP, "--python=/usr/bin/python3"
+    install = [*pip, "install", "--no-compile", "--upgrade", "--target", str(library)]
     subprocess.run([*install, "--no-deps", wheel], check=True)
     any_python = ["--only-binary=:all:", "--platform=any", "--python-version=3.11"]
     subprocess.run([*install, *any_python, *pure], check=True)
@@ -228,7 +230,7 @@ def write_documents(share: Path, package: str) -> None:
     write(changelog, CHANGELOG.format(**PROJECT, package=package, maintainer=maintainer, date=date))
     shutil.copy(TOP / "COPYING", changelog.with_name("copyright"))
     for path in changelog, *share.glob("man/*/*"):
-        Path(f"{path}.gz").write_bytes(gzip.compress(path.read_bytes(), mtime=0))
+        Path(f"{path}.gz").write_bytes(gzip.compress(path.read_bytes(), 9, mtime=0))
         path.unlink()
 
 

@@ -44,7 +44,8 @@ def wheels(packages, tmp_path_factory):
     directory = tmp_path_factory.mktemp("wheels")
     directory.chmod(0o755)
     download = "-m", "pip", "-q", "download", "--only-binary=:all:", "--python-version=3.11"
-    wanted = *packages.glob("*.whl"), "pytest"
+    # Only older Pythons need typing-extensions, and pip evaluates markers for its own Python.
+    wanted = *packages.glob("*.whl"), "pytest", "typing-extensions"
     subprocess.run([sys.executable, *download, "-d", directory, *wanted], check=True)
     return directory
 
@@ -203,6 +204,13 @@ def test_both_packages_have_the_docs_and_the_examples(packages):
             assert f"share/doc/ssi/{name}" in listed
         for name in "index.html", "searchindex.js", "docs/tutorial.html", "_static/doctools.js":
             assert f"share/doc/ssi/html/{name}" in listed
+
+
+def test_the_debian_package_has_the_libraries_that_debians_python_needs(packages, tmp_path):
+    subprocess.run(["dpkg-deb", "-x", *packages.glob("*.deb"), tmp_path], check=True)
+    script = "import rich.table, shtab, starlette.applications, urwid, uvicorn, wsproto"
+    library = tmp_path / "usr/lib/ssi"
+    subprocess.run(["/usr/bin/python3", "-ESc", script], cwd=library, check=True)
 
 
 def test_lintian_finds_nothing(packages):
