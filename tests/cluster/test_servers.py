@@ -24,7 +24,8 @@ SERVERS = {
     "unbound": ("unbound", "dig +tries=1 @127.0.0.1 localhost && unbound-control status"),
     "beanstalkd": ("beanstalkd", "printf 'stats\\r\\nquit\\r\\n' | nc localhost 11300 | grep OK"),
     "vsftpd": ("vsftpd", "curl -sS --noproxy '*' -u guest:guest ftp://localhost/"),
-    "tinyproxy": ("tinyproxy", f"{GET}8888"),
+    # Without this header, tinyproxy forwards the request to itself, and may close without a reply.
+    "tinyproxy": ("tinyproxy", f"{GET}8888 --fail -H 'Host: tinyproxy.stats'"),
     "privoxy": ("privoxy", f"{GET}8118"),
     "supervisor": ("supervisor", "supervisorctl pid"),
     "haproxy": ("haproxy", "echo 'show info' | nc -U /run/haproxy/admin.sock | grep Pid"),
