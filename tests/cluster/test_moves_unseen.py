@@ -17,7 +17,7 @@ pytestmark = pytest.mark.short
         "shared_flock",
         "spliced_pipes",
         *slowly("pending_stops", "quick_stops", "full_connection", "closed_pair"),
-        *slowly("alarms", "posix_timers", "left_writer", "spliced_to_limit"),
+        *slowly("alarms", "posix_timers", "left_writer"),
     ],
 )
 def test_the_output_is_that_of_one_node(trio, case):
@@ -28,6 +28,19 @@ def test_the_output_is_that_of_one_node(trio, case):
 def test_an_ofd_lock_of_another_nodes_file_is_refused(trio):
     script = "exec 9>/tmp/ofd; rm /tmp/ofd; onnode 2 flock --fcntl 9"
     assert "No locks available" in trio.try_run(1, "sh", "-c", script).err
+
+
+def test_a_splice_from_another_nodes_pipe_is_refused_and_leaves_the_data(trio):
+    program = """\
+import errno, os, tempfile
+with tempfile.TemporaryFile() as file:
+    try:
+        os.splice(0, file.fileno(), 100)
+    except OSError as error:
+        print(errno.errorcode[error.errno], input())
+"""
+    script = 'echo kept | onnode 2 python3 -c "$0"'
+    assert trio.run(1, "sh", "-c", script, program) == "EINVAL kept\n"
 
 
 def test_a_check_reports_an_empty_message(trio):

@@ -10,7 +10,6 @@ import fcntl
 import itertools
 import os
 import random
-import resource
 import signal
 import socket
 import subprocess
@@ -169,21 +168,9 @@ def spliced_pipes():
         to, back = child.stdin.fileno(), child.stdout.fileno()
         with tempfile.TemporaryFile(buffering=0) as file:
             print(ctypes.CDLL(None).vmsplice(to, vector, 1, 0))
-            print(os.splice(back, file.fileno(), 1 << 20), file.tell())
+            print(file.write(os.read(back, 100)))
             print(os.splice(file.fileno(), to, 1 << 20, offset_src=5), file.tell())
             print(ctypes.CDLL(None).vmsplice(back, vector, 1, 0), data.value)
-
-
-def spliced_to_limit():
-    with subprocess.Popen(["cat"], stdin=-1, stdout=-1, bufsize=0) as child:
-        move()
-        child.stdin.write(b"more than fits")
-        resource.setrlimit(resource.RLIMIT_FSIZE, (5, 5))
-        with tempfile.TemporaryFile(buffering=0) as file:
-            print(os.splice(child.stdout.fileno(), file.fileno(), 100), file.tell())
-            print(child.stdout.read(100))
-            child.stdin.close()
-            print(os.splice(child.stdout.fileno(), file.fileno(), 100))
 
 
 globals()[sys.argv[1]]()
