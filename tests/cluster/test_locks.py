@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster
+from support.clusters import Cluster, run_in_ramdisk
 
 KINDS = ("flock", "posix", "ofd")
 FILE = "/root/locked"
@@ -72,9 +72,9 @@ print(count, *sorted(set(got)))
 class Holder:
     """HOLD on node 1."""
 
-    def __init__(self, cluster: Cluster, kinds: str, how: str = "x", program: str = HOLD) -> None:
+    def __init__(self, cluster, kinds, how="x", program=HOLD, file=""):
         self.cluster = cluster
-        self.file = cluster.run(1, "mktemp", f"{FILE}.XXXXXX").strip()
+        self.file = file or cluster.run(1, "mktemp", f"{FILE}.XXXXXX").strip()
         script = ': >"$1.out"; setsid python3 -c "$0" "$@" </dev/null >"$1.out" 2>&1 &'
         cluster.run(1, "sh", "-c", script, program, self.file, kinds, how)
         wait_until(lambda: cluster.run(1, "cat", f"{self.file}.out").strip().isdigit(), "it has it")
@@ -340,3 +340,58 @@ os.unlink("/root/records")
 def test_record_locks_are_as_on_one_machine(trio: Cluster) -> None:
     # A query returns the first lock in the file; a waiter that is stopped and continued waits on.
     assert trio.python(1, RECORDS).splitlines() == ["20 10", "20 10", "0"]
+
+
+# Tells the other nodes that the migration has reached a point, and gives them two seconds to act.
+PAUSE = """\
+cd /run/ssi/public; rm -f fault.reached; echo departure-{} wait >fault
+(until [ -e fault.reached ]; do sleep 0.05; done; touch /sysroot/srv/paused; sleep 2
+echo >fault.reached) </dev/null >/dev/null 2>&1 &
+"""
+AWAIT_PAUSE = "echo started; until [ -e /srv/paused ]; do sleep 0.05; done; rm /srv/paused"
+
+DELAY_DLM = """\
+rules() {
+    for end in sport dport; do ip rule $1 to 192.168.50.$2 ipproto tcp $end 21064 blackhole; done
+}
+rules add $1; sleep 6; rules del $1
+"""
+
+
+def hold_after_node_3(cluster):
+    """Return a holder of an flock. Node 3 is the lock's master in the DLM."""
+    file = cluster.run(3, "mktemp", f"{FILE}.XXXXXX").strip()
+    cluster.run(3, "flock", file, "true")
+    return Holder(cluster, "flock", file=file)
+
+
+def start_at_pause(cluster, point, node, script, file, *words):
+    """Run a script on `node` when the next migration from node 1 reaches a point."""
+    process = cluster.start(node, "sh", "-ec", f"{AWAIT_PAUSE}\n{script}", file, *words)
+    assert process.stdout.readline() == b"started\n"
+    run_in_ramdisk(cluster, 1, PAUSE.format(point))
+    return process
+
+
+def test_a_waiter_that_comes_after_the_last_check_stays_behind(trio):
+    holder = hold_after_node_3(trio)
+    waiting = start_at_pause(trio, "ready", 3, 'flock "$0" echo has', holder.file)
+    holder.move(2)
+    assert waiting.poll() is None
+    holder.end()
+    assert waiting.communicate(timeout=60)[0] == b"has\n"
+
+
+@pytest.mark.parametrize(("node", "to"), [(2, "3"), (3, "1")], ids=["request", "callback"])
+def test_nobody_gets_an_flock_while_a_message_of_the_dlm_is_late(trio, node, to):
+    holder = hold_after_node_3(trio)
+    # Afterwards, nodes 1 and 2 have all other DLM locks that the migration needs.
+    holder.move(2)
+    holder.move(1)
+    trying = trio.start_python(1, TRY, holder.file, "flock")
+    delaying = start_at_pause(trio, "dumped", node, DELAY_DLM, holder.file, to)
+    holder.move(2)
+    assert delaying.wait(60) == 0
+    trio.run(1, "touch", f"{holder.file}.over")
+    assert trying.communicate(timeout=60)[0].split()[1:] == []
+    holder.end()

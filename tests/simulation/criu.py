@@ -251,7 +251,7 @@ class Criu:
     count_own = spent = find_highest = returns(0)
     has_lost_first = has_events = is_returning = returns(False)
     read_nices = returns({})
-    find_half_read = list_threads = returns(())
+    find_half_read = list_threads = offer_locks = returns(())
     find_shared = list_locks = list_instructions = list_watches = list_pending = returns(())
     check_instructions = check_capacity = check_threads = check_room = returns(None)
     continue_clocks = restore_unsaved = take_place = add_child_signal = returns(None)

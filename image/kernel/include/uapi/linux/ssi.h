@@ -24,7 +24,7 @@
  * 0x55100001, ioctls on mainline's files have the type `SSI_IOC`, and flags take the highest bits.
  */
 
-#define SSI_VERSION		2
+#define SSI_VERSION		3
 #define SSI_PR_GET_VERSION	0x55100009	/* prctl() returns the running kernel's version */
 #define SSI_IOC			0xE6
 
@@ -138,6 +138,12 @@ struct ssi_gate {
 #define SSI_GFS2_FIND_POS	_IOR('G', 2, uint64_t)
 /* Delegate flock() of an open file, permanently, to the file with the given descriptor. */
 #define SSI_GFS2_FLOCK_BY	_IO('G', 3)
+/*
+ * Prepare the handover of an open file's flock to another node. If the file holds the lock, its
+ * node will not cache the lock after the release. Otherwise the call fails with EAGAIN until the
+ * lock's master has queued the file's request.
+ */
+#define SSI_GFS2_FLOCK_HANDOVER	_IO(SSI_IOC, 6)
 /* The type of a file handle that opens a deleted file, which another node has open */
 #define SSI_GFS2_UNLINKED_FH	0xe6
 

@@ -16,9 +16,11 @@ import fcntl
 import itertools
 import os
 import re
+import time
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
+from ssi.common import uapi
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid
 from ssi.node.base.processes import is_ending, kill, list_pids, state_of
@@ -31,6 +33,7 @@ from ssi.node.migration.criu.criu import VARIABLE, CannotMove
 from ssi.node.migration.criu.watched import Watched
 from ssi.node.process.files import flocks
 from ssi.node.process.files.descriptors import is_on_root, is_same
+from ssi.node.process.files.device import duplicated
 from ssi.node.process.files.processset import ProcessSet
 from ssi.node.process.local.remedies import Obstacle, Remedy
 
@@ -70,6 +73,38 @@ def list_locks(pid: int) -> list[Lock]:
     return found
 
 
+def offer_locks(pid: int) -> list[Lock]:
+    """Prepare the locks of a frozen process for the handover, and return them; raises OSError."""
+    held = list_locks(pid)
+    for lock in held:
+        if lock.kind == "FLOCK":
+            _prepare_handover(pid, lock.fd)
+    return held
+
+
+def _prepare_handover(pid: int, fd: int) -> None:
+    """Raise BlockingIOError unless a file holds its flock, or the DLM has queued its request."""
+    try:
+        with duplicated(pid, fd) as mine:
+            fcntl.ioctl(mine, uapi.GFS2_FLOCK_HANDOVER)
+    except OSError as error:
+        if error.errno != errno.ENOTTY:  # the kernel lacks gfs2-flock-handover.patch
+            raise
+
+
+def _list_in_flock_queue(takers: Collection[int]) -> set[int]:
+    """Return the takers whose request for an flock has reached the lock's master."""
+    found = set()
+    for pid in takers:
+        # The request is still on its way, or the taker is not in a system call or has exited.
+        with contextlib.suppress(OSError, ValueError):
+            number, fd, *_ = read_text(f"/proc/{pid}/syscall").split()
+            if int(number) == SYS_FLOCK:
+                _prepare_handover(pid, int(fd, 16))
+                found.add(pid)
+    return found
+
+
 def find_obstacles(pid: int, processes: ProcessSet) -> Iterator[Obstacle]:
     """Yield a reason for each lock of a process that cannot migrate."""
     for fd, path in processes.opened[pid]:
@@ -96,8 +131,8 @@ def _waits(number: int, operation: int) -> bool:
     return number == SYS_FCNTL and operation in {fcntl.F_SETLKW, _F_OFD_SETLKW}
 
 
-def find_waiting() -> list[tuple[int, int, int]]:
-    """Return which threads of this node wait for locks: thread, inode, and by which system call.
+def find_waiting() -> list[tuple[int, int]]:
+    """Return the threads of this node that wait for locks, each with the inode of its file.
 
     A process that has been killed is about to leave the queue, and does not count. A stopped or
     frozen thread is in no queue, although the kernel still shows its last system call.
@@ -110,7 +145,7 @@ def find_waiting() -> list[tuple[int, int, int]]:
             waits, thread = _waits(int(number), int(words[1], 16)), int(directory.name)
             if waits and state_of(thread) not in {"T", "t"} and not is_ending(thread):
                 inode = (directory / "fd" / str(int(words[0], 16))).stat().st_ino
-                found.append((thread, inode, int(number)))
+                found.append((thread, inode))
     return found
 
 
@@ -155,18 +190,24 @@ class Locks:
 
     async def _answer(self, request: ListWaiters, _: Call) -> list[Waiter]:
         waiting, node = await asyncio.to_thread(find_waiting), self._rpc.node
-        return [Waiter(node, pid, inode) for pid, inode, _ in waiting if inode in request.inodes]
+        return [Waiter(node, pid, inode) for pid, inode in waiting if inode in request.inodes]
 
     async def wait_queued(self, takers: Collection[Watched]) -> None:
-        """Wait until each taker has its lock or is in the lock's queue."""
-        async with asyncio.timeout(QUEUED_S):
-            while True:
-                waiting = await asyncio.to_thread(find_waiting)
-                in_line = {pid for pid, _, number in waiting if number == SYS_FLOCK}
-                in_line |= {one.pid for one in await _list_queued() if one.node == self._rpc.node}
-                if all(taker.ended.is_set() or taker.pid in in_line for taker in takers):
-                    return
-                await asyncio.sleep(STEP_S)
+        """Wait until each taker has its lock or is in the lock's queue; raises CannotMove."""
+        deadline = time.monotonic() + QUEUED_S
+        while not await self._are_queued(takers):
+            if time.monotonic() > deadline:
+                raise CannotMove(
+                    "the DLM does not answer the request for the process's locks; try again",
+                    number=errno.EAGAIN,
+                )
+            await asyncio.sleep(STEP_S)
+
+    async def _are_queued(self, takers: Collection[Watched]) -> bool:
+        waiting = [taker.pid for taker in takers if not taker.ended.is_set()]
+        in_line = await asyncio.to_thread(_list_in_flock_queue, waiting)
+        in_line |= {one.pid for one in await _list_queued() if one.node == self._rpc.node}
+        return all(taker.ended.is_set() or taker.pid in in_line for taker in takers)
 
     async def check(self, locks: Collection[Lock], ours: Collection[int] = ()) -> None:
         """Raise CannotMove if `locks` have a waiter other than the local processes `ours`."""

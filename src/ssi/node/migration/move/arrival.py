@@ -250,7 +250,7 @@ class Arrival(Progress):
         if saved["criu"]:
             arrival.restorer = calls.watch_again(*saved["criu"])
         if arrival.locks:
-            waiting = {pid for pid, _, _ in find_waiting()}
+            waiting = {pid for pid, _ in find_waiting()}
             arrival.takers = [
                 calls.watch(pid) for pid in list_takers(directory.name) if pid in waiting
             ]

@@ -80,7 +80,7 @@ class Describer:
             bool(body and body.now.pinned),
             found.files,
             [] if departure.scope.has_descendants else member.children,
-            self._criu.list_locks(pid),
+            self._criu.offer_locks(pid),
             left,
             clocks,
             self._connections.list_of(departure.move) if member is departure.first else NONE,

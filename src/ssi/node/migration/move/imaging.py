@@ -50,6 +50,7 @@ class Criu:
     find_shared = staticmethod(descriptors.find_shared)
     find_half_read = staticmethod(kernelfiles.find_half_read)
     list_locks = staticmethod(locks.list_locks)
+    offer_locks = staticmethod(locks.offer_locks)
     choose_mode = staticmethod(pagers.choose_mode)
     count_own = staticmethod(pagers.count_own)
     find_fate = staticmethod(watched.find_fate)
