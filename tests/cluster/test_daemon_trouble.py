@@ -75,7 +75,8 @@ def list_loaded() -> Iterator[str]:
             elif isinstance(node, ast.Constant) and isinstance(node.value, str):
                 with contextlib.suppress(LookupError, ValueError):
                     # Other aliases are ordinary words, such as "us" and "hex".
-                    if (name := codecs.lookup(node.value).name) == node.value and name != "hex":
+                    name = node.value
+                    if name.isascii() and codecs.lookup(name).name == name != "hex":
                         yield f"codec:{name}"
             yield from (f"module:{n}" for n in names if n.split(".")[0] in sys.stdlib_module_names)
 
