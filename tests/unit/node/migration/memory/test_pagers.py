@@ -11,6 +11,7 @@ import struct
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -20,6 +21,7 @@ from ssi.node.migration.criu.watched import Watched
 from ssi.node.migration.memory.pagers import (
     LEAST,
     Pager,
+    Pagers,
     _misses,
     add_following,
     choose_mode,
@@ -107,3 +109,15 @@ def test_a_pager_may_be_reaped_before_ssid_notices_its_end():
         await pager.process.ended.wait()
 
     asyncio.run(play())
+
+
+def test_the_last_pager_may_end_while_a_process_is_inspected(tmp_path, monkeypatch):
+    for name in "DIRECTORY", "KEPT":
+        monkeypatch.setattr(f"ssi.node.migration.memory.pagers.{name}", tmp_path / name)
+    pagers = Pagers(SimpleNamespace(on_change=[]), SimpleNamespace(kept=set()))
+    pagers._all["move"] = None
+    monkeypatch.setattr(
+        "ssi.node.migration.memory.pagers._misses", lambda _: pagers._all.clear() or True
+    )
+    asyncio.run(asyncio.wait_for(pagers.wait(os.getpid()), 10))
+    assert not pagers._all
