@@ -99,7 +99,7 @@ def crowd():
             try:
                 (connect_from if KIND == "tcp" else send_from)(range(first, first + firsts.step))
             except OSError as error:
-                print(type(error).__name__, flush=True)
+                print(repr(error), flush=True)
             os._exit(0)
     print("asks", flush=True)
     while not has_input():
