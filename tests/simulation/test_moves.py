@@ -10,7 +10,7 @@ import signal
 
 import pytest
 
-from simulation.criu import Criu
+from simulation.criu import Criu, Restored
 from simulation.ghost import GhostProgram
 from simulation.kernel import PID, ROOT, STOPPED
 from simulation.outcomes import DEATHS, ENDS, HOME, MOVES, POINTS, SOURCE, STAYS, TARGET, WAYS
@@ -126,6 +126,25 @@ def test_a_move_home_succeeds_for_its_caller_although_the_homes_ssid_dies():
         await move(story, PID, 2)
         set_fault(nodes[1], "arrival-ready")
         assert not await story.move(PID, nodes[1], 2)
+
+    run(play)
+
+
+@pytest.mark.parametrize("point", ["arrival-called", "arrival-restoring", "arrival-restored"])
+def test_a_failed_move_home_can_be_repeated_while_the_ghost_comes_back(point, monkeypatch):
+    turn_back = Restored._turn_back
+
+    async def turn_back_slowly(self, **options):
+        await asyncio.sleep(5)
+        await turn_back(self, **options)
+
+    monkeypatch.setattr(Restored, "_turn_back", turn_back_slowly)
+
+    async def play(story, nodes):
+        await move(story, PID, 3)
+        set_fault(nodes[1], point)
+        assert "broken" in await story.move(PID, nodes[1], 1)
+        await move(story, PID, 1)
 
     run(play)
 

@@ -108,7 +108,7 @@ class Arrivals:
             for member in arrival.members:
                 body = self._bodies.get(member.spec.ghost)
                 member.body = body if body and body.now.is_new else None
-            self._locator.begin_arrival(arrival.move, arrival.pids, is_ready=arrival.is_ready)
+            self._locator.begin_arrival(arrival.move, arrival.pids, is_resumed=True)
             if arrival.restorer and not arrival.restorer.ended.is_set():
                 self._shields.add(arrival.move, arrival.criu_pid)
             self._in_place.resume(arrival)

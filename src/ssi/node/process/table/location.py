@@ -151,13 +151,13 @@ class Locator:
         self._entered[move] = dict.fromkeys(pids, Transit.EXPECTED)
         self._ghost_pids[move] = ghost_pids
 
-    def begin_arrival(self, move: object, pids: Iterable[int], *, is_ready: bool = False) -> None:
+    def begin_arrival(self, move: object, pids: Iterable[int], *, is_resumed: bool = False) -> None:
         """Mark the processes that `move` restores here, until `end_transit`.
 
-        Processes that a new ssid finds already restored count as ARRIVING even on their home node.
+        If a new ssid has resumed the arrival, they count as ARRIVING even on their home node.
         Their `migrate` may have returned, so the next migration must wait instead of being refused.
         """
-        at_home = Transit.ARRIVING if is_ready else Transit.RETURNING
+        at_home = Transit.ARRIVING if is_resumed else Transit.RETURNING
         self._entered[move] = {
             pid: at_home if origin_of(pid) == self.node else Transit.ARRIVING for pid in pids
         }
