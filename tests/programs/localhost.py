@@ -5,7 +5,6 @@ KIND is tcp or udp; an ADDRESS with a slash is a Unix socket. The server answers
 its node, the client's address and the message's length.
 """
 
-import contextlib
 import os
 import select
 import socket
@@ -146,8 +145,10 @@ def connect_from(ports):
             if has_input():
                 return
             # A node keeps the route of a moved connection's ports for a while.
-            with contextlib.suppress(OSError):
+            try:
                 line.bind((ADDRESS, port))
+            except OSError:
+                continue  # the kernel could choose a port that another client is about to bind
             line.connect(NAME)
             ask(line)
 
