@@ -105,15 +105,15 @@ def test_output_is_logged_without_a_syslog_daemon(trio: Cluster) -> None:
 
 def test_the_log_is_rotated_without_a_syslog_daemon(trio: Cluster) -> None:
     # 1.4 MB are more than one file takes, and fewer than the rotation keeps.
-    write_unit(trio, "long.service", "Type=oneshot", "ExecStart=/usr/bin/seq -f long-%%0900g 1500")
+    write_unit(trio, "wide.service", "Type=oneshot", "ExecStart=/usr/bin/seq -f wide-%%0900g 1500")
     trio.node(1).wait_until("test", "-S", "/dev/log")
     trio.run(1, "mv", "/run/node/syslog", "/run/node/away")
     try:
-        trio.run(1, "systemctl", "start", "long")
-        trio.node(1).wait_until("grep", "-q", "long-0*1500$", "/var/log/cluster/syslog")
+        trio.run(1, "systemctl", "start", "wide")
+        trio.node(1).wait_until("grep", "-q", "wide-0*1500$", "/var/log/cluster/syslog")
     finally:
         trio.run(1, "mv", "/run/node/away", "/run/node/syslog")
-    script = "cd /var/log/cluster; cat syslog.1 syslog.0 syslog | sed -n 's/.* long-0*//p'"
+    script = "cd /var/log/cluster; cat syslog.1 syslog.0 syslog | sed -n 's/.* wide-0*//p'"
     assert trio.run(1, "sh", "-c", script).split() == [str(n) for n in range(1, 1501)]
     assert int(trio.run(1, "stat", "-c", "%s", "/var/log/cluster/syslog")) < 1_100_000
 
