@@ -34,6 +34,7 @@
 #include "mirror.h"
 #include "../lib/closed.h"
 #include "../lib/ghostly.h"
+#include "../lib/itimers.h"
 #include "../lib/local.h"
 
 #define HOMECOMING "/usr/lib/ssi/homecoming"
@@ -240,8 +241,8 @@ static void read_signals(void)
 	while (untaken_count < MAX_UNTAKEN && read(signals, &info, sizeof(info)) == sizeof(info)) {
 		if (info.ssi_code == SI_QUEUE && !info.ssi_uid && info.ssi_int == GHOST_OWN_SIGNAL)
 			continue;
-		/* The alarm has migrated with the body, and has expired here too before leave_rest(). */
-		if (has_moved && info.ssi_signo == SIGALRM && info.ssi_code == SI_KERNEL)
+		/* The timer has migrated with the body, and has expired here too before leave_rest(). */
+		if (has_moved && is_from_itimer((int)info.ssi_signo, info.ssi_code))
 			continue;
 		if (info.ssi_signo == DEATH_NOTICE && getppid() != parent) {
 			parent = getppid();

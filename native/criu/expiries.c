@@ -11,6 +11,7 @@
 #include <sys/ptrace.h>
 #include <unistd.h>
 
+#include "../lib/itimers.h"
 #include "proc.h"
 
 #define EXPIRIES "expiries"
@@ -27,7 +28,7 @@ static int save_queue(pid_t pid, pid_t thread, uint32_t flags)
 	struct expiry one = { .pid = pid, .thread = thread, .is_shared = flags != 0 };
 
 	for (; ptrace(PTRACE_PEEKSIGINFO, thread, &place, &one.info) == 1; place.off++)
-		if (one.info.si_code == SI_TIMER || (one.info.si_code == SI_KERNEL && one.info.si_signo == SIGALRM)) {
+		if (one.info.si_code == SI_TIMER || is_from_itimer(one.info.si_signo, one.info.si_code)) {
 			CLOSED const int list = open(EXPIRIES, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
 
 			if (write(list, &one, sizeof(one)) != sizeof(one))

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.short
         "shared_flock",
         "spliced_pipes",
         *slowly("pending_stops", "quick_stops", "full_connection", "closed_pair"),
-        *slowly("alarms", "posix_timers", "left_writer"),
+        *slowly("alarms", "profiling_timer", "posix_timers", "left_writer"),
     ],
 )
 def test_the_output_is_that_of_one_node(trio, case):

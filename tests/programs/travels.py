@@ -74,6 +74,27 @@ def alarms():
     count_expiries(lambda time: signal.setitimer(0, time), lambda: signal.getitimer(0)[0])
 
 
+def profiling_timer():
+    """CRIU and the ghost use CPU time in the process, so the timer can expire in both copies."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])
+    script = 'for node; do read -r _; migrate "$node" $PPID || exit; echo; done'
+    nodes = sys.argv[2:] * 8
+    with subprocess.Popen(["sh", "-c", script, "sh", *nodes], 0, stdin=-1, stdout=-1) as mover:
+        for _ in nodes:
+            signal.setitimer(signal.ITIMER_PROF, random.uniform(0.001, 0.04))
+            mover.stdin.write(b"\n")
+            mover.stdout.readline()
+            if signal.sigtimedwait([signal.SIGPROF], 0.2):
+                if signal.getitimer(signal.ITIMER_PROF)[0]:
+                    print("twice")
+                continue
+            while signal.getitimer(signal.ITIMER_PROF)[0]:
+                pass
+            if not signal.sigtimedwait([signal.SIGPROF], 1):
+                print("lost")
+    print(mover.returncode)
+
+
 def posix_timers():
     libc, timer, times = ctypes.CDLL(None), ctypes.c_void_p(), (ctypes.c_long * 4)()
     libc.timer_create(1, None, ctypes.byref(timer))

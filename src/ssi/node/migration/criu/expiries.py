@@ -7,6 +7,7 @@ plugin therefore lists the timers' signals again at the end (native/criu/expirie
 
 from __future__ import annotations
 
+import signal
 import struct
 from pathlib import Path
 
@@ -20,15 +21,16 @@ _SI_TIMER = -2
 # Fields of CRIU's images/core.proto and timer.proto.
 _TASK, _THREAD = 3, 5
 _PENDING = {_TASK: 10, _THREAD: 9}
-_TIMERS, _REAL, _POSIX = 7, 1, 4
-_REAL_LEFT, _POSIX_LEFT = (3, 4), (9, 10)
+_TIMERS, _POSIX = 7, 4
+_ITIMERS = {signal.SIGALRM: 1, signal.SIGVTALRM: 2, signal.SIGPROF: 3}
+_ITIMER_LEFT, _POSIX_LEFT = (3, 4), (9, 10)
 
 
 def _is_armed(timers: Fields, info: bytes) -> bool:
     """Return whether the images have the timer of a signal as it was before that expiry."""
-    _, code, number = _SENDER.unpack_from(info)
+    signo, code, number = _SENDER.unpack_from(info)
     if code != _SI_TIMER:
-        return any(map(Fields(timers.text(_REAL)).number, _REAL_LEFT))
+        return any(map(Fields(timers.text(_ITIMERS[signo])).number, _ITIMER_LEFT))
     found = (one for one in map(Fields, timers.texts(_POSIX)) if one.number(1) == number)
     return any(one.number(field) for one in found for field in _POSIX_LEFT)
 
