@@ -615,13 +615,21 @@ static void freeze(struct call *call, struct relay *relay)
 		cancel_request(relay->watching);
 }
 
+static void resume(struct relay *relay)
+{
+	answer_freeze(relay, -ECANCELED);
+	relay->told.state = RUNS;
+	relay->end->pending = true;
+	memset(relay->told.move, 0, sizeof(relay->told.move));
+}
+
 /* The socket returns from another node: the file's input goes before the socket's unread data, and
- * the file's output after the data written to the socket. */
+ * the file's output after the data written to the socket. The frozen relay then resumes. */
 static void give_back(struct call *call, struct relay *relay)
 {
 	struct buffer in = { 0 }, out = { 0 };
 	struct saved_relay state = { 0 };
-	bool whole = given_fd >= 0 && load(call, &state, &in, &out) && relay->told.state == RUNS;
+	bool whole = given_fd >= 0 && load(call, &state, &in, &out) && relay->told.state == FROZEN;
 
 	if (whole) {
 		ssize_t got;
@@ -639,19 +647,11 @@ static void give_back(struct call *call, struct relay *relay)
 		relay->in = in;
 		in = before;
 		take_flags(relay, state.flags & NEAR_ENDED);
-		relay->end->pending = true;
+		resume(relay);
 	}
 	clear(&in);
 	clear(&out);
 	answer(call, whole ? 0 : -EIO, NULL, 0);
-}
-
-static void resume(struct relay *relay)
-{
-	answer_freeze(relay, -ECANCELED);
-	relay->told.state = RUNS;
-	relay->end->pending = true;
-	memset(relay->told.move, 0, sizeof(relay->told.move));
 }
 
 static void attempt(struct call *call)

@@ -405,3 +405,54 @@ def test_the_ioproxy_survives_the_close_of_a_relay_at_home(trio: Cluster) -> Non
     assert trio.run(1, "python3", "-c", CLOSES_AT_HOME) == "b''\n"
     assert trio.run(1, "onnode", "2", "echo", "carried") == "carried\n"
     assert min(ioproxy, key=int) in trio.try_run(1, "pidof", "porter", ramdisk=True).out.split()
+
+
+READS_LATE = """
+import os, socket, sys, time
+
+def wait():
+    while not os.path.exists("/root/read-now"):
+        time.sleep(0.1)
+
+mine, other = socket.socketpair()
+data = os.urandom(100_000)
+mine.sendall(data)
+if os.fork():
+    other.close()
+    if sys.argv[1] == "open":
+        wait()
+    mine.shutdown(socket.SHUT_WR)
+    os.wait()
+else:
+    mine.close()
+    print(os.getpid(), flush=True)
+    wait()
+    print("same" if other.makefile("rb").read() == data else "differs", flush=True)
+"""
+
+
+@pytest.mark.parametrize(
+    ("peer", "point"),
+    [
+        ("open", "arrival-restored"),
+        ("open", "arrival-ready"),
+        ("open", "arrival-ended"),
+        ("open", ""),
+        ("shut", ""),
+    ],
+)
+def test_the_bytes_in_transit_arrive_once_after_a_second_return(trio, peer, point):
+    """The first return leaves a local relay, which the second can reuse."""
+    script = 'rm -f /root/read-now; setsid -f python3 -c "$0" $1 </dev/null >/root/late 2>&1'
+    trio.run(1, "sh", "-c", script, READS_LATE, peer)
+    trio.node(1).wait_until("test", "-s", "/root/late")
+    pid = trio.run(1, "cat", "/root/late").strip()
+    for node in "2", "1", "2":
+        trio.run(3, "migrate", node, pid)
+    if point:
+        set_fault(trio, 1, point)
+    failed = trio.try_run(3, "migrate", "1", pid).status != 0
+    assert failed == (point == "arrival-restored")
+    trio.run(3, "touch", "/root/read-now")
+    trio.node(3).wait_until("grep", "-q", "[a-z]", "/root/late")
+    assert trio.run(3, "sh", "-c", "cat /root/late; rm /root/late").split() == [pid, "same"]

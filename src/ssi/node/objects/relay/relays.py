@@ -12,16 +12,21 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
+import errno
 import os
+import select
 import socket
 import struct
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
+from ssi.node.base.surviving import surviving
 from ssi.node.base.tasks import Tasks
 from ssi.node.ioproxy.frames import Frame, ObjectKind, ObjectOperation, Type
 from ssi.node.ioproxy.ioproxy import IoProxy, ServedEnd
 from ssi.node.objects.relay.saved import SavedSocket, pass_descriptors
+from ssi.node.process.files.descriptors import list_open
+from ssi.node.process.files.device import duplicated
 from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.table.bodies import Bodies
@@ -51,6 +56,20 @@ class Relay:
     state: RelayState
     move: str
     """The migration for which the relay is waiting or frozen."""
+
+
+def _name_returned(directory: Path, relay: Relay) -> Path:
+    """Return the name by which any ssid finds the image that a local relay is to take."""
+    return directory / f"returned-{relay.number}.img"
+
+
+def _find_socket(pids: Sequence[int], inode: int) -> tuple[int, int]:
+    """Return a process that has a socket, and its descriptor; raises OSError."""
+    for pid in pids:
+        for fd, target in list_open(pid):
+            if target == f"socket:[{inode}]":
+                return pid, fd
+    raise ProcessLookupError(errno.ESRCH, "its process has been killed")
 
 
 class Relays:
@@ -113,18 +132,46 @@ class Relays:
     async def bring_home(self, fd: int, path: Path, flags: int) -> int:
         """Return a socket with the bytes in transit, for a relay whose real end `fd` is here."""
         saved = SavedSocket.read(path)
-        inode = os.fstat(fd).st_ino
-        if saved.is_empty:
-            back = os.dup(fd)
-        elif relay := self.find(inode):
-            await self._do(ObjectOperation.GIVE_BACK, path, fd, number=relay.number)
-            back = os.dup(fd)
-        else:
+        if not saved.is_empty and not await self._freeze_for_return(fd, path):
             return await self.add(0, fd, path, flags)
+        back = os.dup(fd)
         pass_descriptors(back, passes=True)
         os.set_blocking(back, not flags & os.O_NONBLOCK)
-        saved.shut(back)
+        if saved.is_empty:
+            saved.shut(back)
         return back
+
+    async def _freeze_for_return(self, fd: int, path: Path) -> bool:
+        """Freeze the socket's local relay until `give_back`; return whether there is a usable one.
+
+        The source still has the bytes in transit, and delivers them if the migration fails.
+        """
+        relay = self.find(os.fstat(fd).st_ino)
+        if not relay:
+            return False
+        relay.state, relay.move = RelayState.FREEZES, path.parent.name
+        await self._do(ObjectOperation.FREEZE, path.with_suffix(".unused"), fd, number=relay.number)
+        relay.state = RelayState.FROZEN
+        poller = select.poll()
+        poller.register(fd, select.POLLRDHUP)
+        if poller.poll(0):  # nothing can be written to a socket after its end of file
+            self._finish(relay, continues=True)
+            return False
+        _name_returned(path.parent, relay).hardlink_to(path)
+        return True
+
+    async def give_back(self, directory: Path, pids: Sequence[int]) -> None:
+        """Give the local relays the bytes that `pids` have brought home, before these resume."""
+        await self._io_proxy.wait_ready()
+        for relay in self._list(directory.name, (RelayState.FROZEN,)):
+            path = _name_returned(directory, relay)
+            with (
+                surviving("return the data of a socket"),
+                duplicated(*_find_socket(pids, relay.inode)) as fd,
+            ):
+                await self._do(ObjectOperation.GIVE_BACK, path, fd, number=relay.number)
+                relay.state, relay.move = RelayState.RUNS, ""
+                SavedSocket.read(path).shut(fd)
 
     # -- processes that leave --------------------------------------------------------------------
 
@@ -147,8 +194,8 @@ class Relays:
             self._finish(relay, continues=not left)
 
     async def begin(self, move: str, *, continues: bool) -> None:
-        """Start the relays that came with a migration, or close them all."""
-        await self._io_proxy.wait_ready()
+        """Start the relays that came with a migration, or close them; resume the local ones."""
+        await self.settle(move, left=False)
         for relay in self._list(move, (RelayState.RESTS,)):
             self._finish(relay, continues=continues)
 
