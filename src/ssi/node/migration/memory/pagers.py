@@ -221,6 +221,9 @@ class Pagers:
 
     async def wait(self, pid: int) -> None:
         """Wait until all memory of a process is here."""
-        # The last pager may end while the thread inspects the process.
-        while self._all and await asyncio.to_thread(_misses, pid) and self._all:
-            await wait_first([pager.process.ended.wait() for pager in self._all.values()])
+        while self._all:
+            if not await asyncio.to_thread(_misses, pid):
+                return
+            # The last pager may have ended while the thread inspected the process.
+            if ends := [pager.process.ended.wait() for pager in self._all.values()]:
+                await wait_first(ends)
