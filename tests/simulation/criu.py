@@ -325,7 +325,7 @@ class UsedFiles:
     sort = returns_later(Sorted())
     list_left = find = returns_later(())
     close = check = wait = stay = follow = open_ports = returns_later(None)
-    refuse = settle = settle_others = returns_later(None)
+    refuse = settle = settle_others = give_back = returns_later(None)
     hold = expect = kill = add = remove = returns(None)
     count_missing = returns(0)
     list_of = returns(NONE)
