@@ -89,7 +89,10 @@ class Ghosts(Driver[Ghost]):
         self.on_doubt: Callable[[Cell[Ghost]], object] = lambda _: None
         """Called when it is uncertain whether any node reports on a child proxy's child."""
         for ghost in self.cells:
-            self.apply(ghost, life.on_restart)
+            # The previous ssid has recorded a replacement ghost, and died before starting it.
+            is_unborn = ghost.now.held and not ghost.now.start_time
+            is_missing = is_unborn and not self._kernel.exists(ghost.now.pid)
+            self.apply(ghost, life.on_forget if is_missing else life.on_restart)
         self.follow(cluster)
         ics.serve(
             messages.OrderGhost.answered_by(self._answer_do),
