@@ -3,26 +3,22 @@
 #include "recovery.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <limits.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/ptrace.h>
 #include <sys/resource.h>
-#include <sys/stat.h>
-#include <time.h>
 #include <unistd.h>
 
 #include "become.h"
 #include "client.h"
 #include "inplace.h"
-#include "proc.h"
 
 #define LAUNCHER "/usr/lib/ssi/launcher"
 
 enum { DECIMAL = 10, HIGH = 100 };
-/* For how long a process that fails may take to be a ghost. */
-enum { BACK_STEPS = 250, BACK_STEP_NS = 20000000 };
 
 static bool is_place(pid_t pid)
 {
@@ -106,25 +102,18 @@ void catch_faults(void)
 	(void)sigprocmask(SIG_UNBLOCK, &set, NULL);
 }
 
-/* Returns whether a failing process soon executes another program or ends. */
-static bool has_gone_back(pid_t pid)
+int describe_recovery(struct recovery_command *command)
 {
-	const struct timespec step = { .tv_nsec = BACK_STEP_NS };
-	struct stat own, its;
-	char path[PATH_MAX];
+	const char *user = getenv(MOVE_USER);
 
-	(void)snprintf(path, sizeof(path), REAL_PROC "/%d/exe", pid);
-	if (stat(REAL_PROC "/self/exe", &own))
-		return false;
-	for (int i = 0; i < BACK_STEPS; i++) {
-		if (stat(path, &its) || own.st_ino != its.st_ino || own.st_dev != its.st_dev)
-			return true;
-		(void)nanosleep(&step, NULL);
-	}
-	return false;
-}
-
-int await_recovery(pid_t pid)
-{
-	return is_place(pid) && has_gone_back(pid) ? 0 : -ENOTSUP;
+	if (!user)
+		return -ENOTSUP;
+	*command = (struct recovery_command){
+		.program = HOMECOMING,
+		.with_signals = HOMECOMING_RESTORED,
+		.without_signals = HOMECOMING_FAILED,
+	};
+	(void)snprintf(command->argument, sizeof(command->argument), "%s", getenv(MOVE_VARIABLE));
+	(void)snprintf(command->variable, sizeof(command->variable), "%s=%s", MOVE_USER, user);
+	return 0;
 }

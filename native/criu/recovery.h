@@ -10,8 +10,9 @@
 void catch_faults(void);
 /* Turns a restored process, which CRIU still holds, back into its ghost. Returns false if it is still held. */
 bool turn_back(pid_t pid);
-/* Gives a task that has just reported a failure the time to recover. */
-CR_PLUGIN_HOOK__SPARE_TASK_t await_recovery;
+/* Lets a ghost return after a failure in the last phase. A parent proxy cannot, because it would keep the process's
+ * limits. */
+CR_PLUGIN_HOOK__RECOVERY_COMMAND_t describe_recovery;
 #pragma GCC visibility pop
 
 #endif

@@ -22,7 +22,7 @@ enum {
 	CR_PLUGIN_HOOK__OPEN_FILE,
 	CR_PLUGIN_HOOK__LOCK_FILE,
 	CR_PLUGIN_HOOK__FORK_IN_PLACE,
-	CR_PLUGIN_HOOK__SPARE_TASK,
+	CR_PLUGIN_HOOK__RECOVERY_COMMAND,
 	CR_PLUGIN_HOOK__TASK_FORKED,
 	CR_PLUGIN_HOOK__SESSION_CREATED,
 	CR_PLUGIN_HOOK__GROUP_JOINED,
@@ -68,8 +68,16 @@ typedef int CR_PLUGIN_HOOK__LOCK_FILE_t(int fd, int operation, const struct floc
  * as CRIU. SIGCHLD is blocked. The hook unblocks it in CRIU, and in a task that CRIU will give children.
  */
 typedef int CR_PLUGIN_HOOK__FORK_IN_PLACE_t(void);
-/* Returns 0 if CRIU must not kill a task after a failed restore. */
-typedef int CR_PLUGIN_HOOK__SPARE_TASK_t(pid_t pid);
+
+/* A program, its two arguments and its only environment variable. */
+struct recovery_command {
+	char program[64], argument[64];
+	/* The second argument depends on whether the task has the pending signals of its images. */
+	char with_signals[16], without_signals[16];
+	char variable[4096];
+};
+/* Stores the command that the first task executes if its restore fails when the plugin is no longer mapped. */
+typedef int CR_PLUGIN_HOOK__RECOVERY_COMMAND_t(struct recovery_command *command);
 
 /* -- tasks.patch: these hooks run in the restored task ---------------------------------------- */
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import signal
 import subprocess
@@ -251,6 +252,80 @@ def test_its_ghost_returns_after_a_restart_of_ssid(trio: Cluster, point: str) ->
     said = trio.run(1, "sh", "-c", "cd $0; cat out status; rm -r $0", directory)
     assert said.splitlines() == [f"{pid} one", f"{pid} two", "signal", "7"]
     check_empty(trio)
+
+
+PASSES = """
+import os, subprocess, sys, time
+child = subprocess.Popen([sys.argv[1], "600"], stdout=-3) if sys.argv[1:] else None
+print(os.getpid(), flush=True)
+while not os.path.exists("go"):
+    with open("nodes", "a") as file:
+        print(os.uname().nodename, file=file)
+    time.sleep(0.05)
+if child:
+    child.terminate()
+    print(child.wait())
+while signal.sigtimedwait([signal.SIGRTMIN], 0):
+    print("signal")
+exit(7)
+"""
+
+START_COPY = """
+mkdir -m 777 $0; cd $0; cp /usr/bin/python3 /usr/bin/sleep .
+script='{ setpriv --reuid $0 ./python3 -c "$@"; echo $? >status; } 2>&1 | cat >out; touch done'
+setsid sh -c "$script" "$@" </dev/null >/dev/null 2>&1 &
+"""
+
+
+@contextlib.contextmanager
+def staying_on_node2(cluster, user=0, ballast="", child=""):
+    """Yield the PID and directory of a process on node 2, and check that it has only run there."""
+    directory = "/srv/last-phase"
+    program = THREAD_AND_SIGNAL + ballast + PASSES
+    cluster.run(1, "sh", "-c", START_COPY, directory, str(user), program, *child.split())
+    try:
+        cluster.node(1).wait_until("test", "-s", f"{directory}/out")
+        pid = cluster.run(1, "cat", f"{directory}/out").strip()
+        cluster.run(3, "migrate", *(["--tree"] if child else []), "2", pid)
+        cluster.run(2, "truncate", "-s0", f"{directory}/nodes")
+        yield pid, directory
+        assert cluster.run(3, "where_pid", pid) == "2\n"
+        cluster.node(2).wait_until("test", "-s", f"{directory}/nodes")
+        cluster.run(1, "touch", f"{directory}/go")
+        cluster.node(1).wait_until("test", "-e", f"{directory}/done")
+        said = cluster.run(1, "sh", "-c", "cd $0; cat out status; sort -u nodes", directory)
+        assert said.split() == [pid, *(["-15"] if child else []), "signal", "7", "node2"]
+    finally:
+        cluster.run(1, "sh", "-c", "pkill -KILL -f '^./(python3|sleep)'; rm -r $0", directory)
+    check_empty(cluster)
+
+
+@pytest.mark.parametrize(
+    ("user", "ballast"), [(0, ""), (65534, ""), (0, HEAVY)], ids=["root", "nobody", "heavy"]
+)
+def test_its_ghost_returns_after_a_failure_in_the_last_phase(trio, user, ballast):
+    """The kernel refuses a file without execute permission as /proc/PID/exe."""
+    with staying_on_node2(trio, user, ballast) as (pid, directory):
+        ghost = trio.run(1, "sh", "-c", WHOSE, pid)
+        trio.run(2, "chmod", "-x", f"{directory}/python3")
+        for node in "1", "3", "1":
+            assert trio.try_run(3, "migrate", node, pid).status == 1
+        assert trio.run(1, "sh", "-c", WHOSE, pid) == ghost
+
+
+@pytest.mark.parametrize("program", ["python3", "sleep"], ids=["parent", "child"])
+def test_a_tree_stays_after_a_failure_in_the_last_phase(trio, program):
+    with staying_on_node2(trio, child="./sleep") as (pid, directory):
+        trio.run(2, "chmod", "-x", f"{directory}/{program}")
+        for node in "1", "3", "1":
+            assert trio.try_run(3, "migrate", "--tree", node, pid).status == 1
+
+
+@pytest.mark.parametrize("child", ["", "./sleep"], ids=["process", "tree"])
+def test_its_ghost_returns_if_criu_dies_during_the_restore(trio, child):
+    with staying_on_node2(trio, child=child) as (pid, _):
+        set_fault(trio, 1, "arrival-opening criu")
+        assert trio.try_run(3, "migrate", *(["--tree"] if child else []), "1", pid).status == 1
 
 
 HOLDERS = "for fd in /proc/[0-9]*/fd/*; do [ $(readlink $fd) = $0 ] && cat ${fd%/fd/*}/comm; done"

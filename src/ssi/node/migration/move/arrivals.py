@@ -450,6 +450,7 @@ class Arrivals:
             self._kernel.hit("arrival-restoring", asker)
             return await self._enter_cgroup(arrival)
         if question == Question.FILE:
+            self._kernel.hit("arrival-opening", arrival.criu_pid)
             return await self._give_file(arrival, number, asker)
         if question == Question.FORKED:
             self._descendants.on_fork(arrival, asker)

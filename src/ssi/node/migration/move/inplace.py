@@ -33,7 +33,8 @@ from ssi.node.process.wiring import ProcessTable
 from ssi.node.userland.launcher import STAYS
 
 CHILD_SIGNAL = 1 << (signal.SIGCHLD - 1)
-BACK_S = 3.0
+BACK_S = 10.0
+"""For how long a task may take to notice that CRIU has exited."""
 
 
 def describe_refusal(kind: GhostKind, node: int) -> str:
