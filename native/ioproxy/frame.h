@@ -108,8 +108,9 @@ enum frame_operation {
 	 */
 	OPERATION_FREEZE = 40,	  /* with the process's socket; data: a path, to which the I/O proxy writes the
 				   * relay's state */
-	OPERATION_GIVE_BACK = 41, /* the same arguments; the relay takes the file's bytes */
+	OPERATION_GIVE_BACK = 41, /* resumes the relay with the bytes of PREPARE_RETURN */
 	OPERATION_CONTINUE = 42,
+	OPERATION_PREPARE_RETURN = 43, /* the arguments of FREEZE; the relay reads the file's bytes */
 
 	/* Connections by named Unix sockets, for ssid; `end` is the connection's id; value: enum
 	 * unix_role (unix.h). */

@@ -59,6 +59,13 @@ struct told_relay {
 	char move[MOST_MOVE]; /* the migration for which the relay waits or freezes */
 } __attribute__((packed));
 
+/* The state that a frozen local relay gets if its process's return migration succeeds. */
+struct returned {
+	struct buffer in, out;
+	uint32_t flags;
+	int socket; /* the process's end */
+};
+
 struct relay {
 	struct told_relay told;
 	struct end *end;
@@ -70,8 +77,9 @@ struct relay {
 	size_t given;	       /* bytes of a message that the remote end has only partly received */
 	bool in_shut, out_told, read_shut;
 	struct request *reading, *writing, *telling, *watching; /* pending at the remote end */
-	struct frame freezing;					/* the call FREEZE, which may be cancelled meanwhile */
-	char path[PATH_MAX];					/* of the state file */
+	struct returned *returned;
+	struct frame freezing; /* the call FREEZE, which may be cancelled meanwhile */
+	char path[PATH_MAX];   /* of the state file */
 };
 
 /* -- bytes ------------------------------------------------------------------------------------ */
@@ -197,6 +205,17 @@ static void answer_freeze(const struct relay *relay, int64_t result)
 		answer(call, result, NULL, 0);
 }
 
+static void drop_returned(struct relay *relay)
+{
+	if (!relay->returned)
+		return;
+	clear(&relay->returned->in);
+	clear(&relay->returned->out);
+	close(relay->returned->socket);
+	free(relay->returned);
+	relay->returned = NULL;
+}
+
 static void forget(struct end *end)
 {
 	struct relay *relay = end->more;
@@ -206,6 +225,7 @@ static void forget(struct end *end)
 	give_up(&relay->telling);
 	give_up(&relay->watching);
 	answer_freeze(relay, -ESRCH);
+	drop_returned(relay);
 	close(relay->near);
 	if (relay->here)
 		close_ends(KIND_FILE, relay->here, relay->here);
@@ -579,14 +599,13 @@ static void add(struct call *call)
 	answer(call, (int64_t)relay->end->number, NULL, 0);
 }
 
-/* Takes back the messages that the process has not received; false without memory. A stream's bytes
- * are peeked at in the socket instead. */
+/* Takes back the data that the process has not received; false without memory. */
 static bool take_back(struct relay *relay, int socket)
 {
 	struct buffer in = { 0 };
 	bool whole = true;
 
-	while (!is_stream(relay) && receive_message(&in, socket) > 0)
+	while (receive(relay, &in, socket) > 0)
 		;
 	if (length_of(&in)) {
 		whole = append(&in, begin_of(&relay->in), length_of(&relay->in));
@@ -596,10 +615,10 @@ static bool take_back(struct relay *relay, int socket)
 	return whole;
 }
 
-/* The call comes with the process's socket, which no process uses meanwhile. */
+/* The call comes with the process's socket, which no process uses meanwhile. ssid peeks at a stream's unread bytes. */
 static void freeze(struct call *call, struct relay *relay)
 {
-	if (given_fd < 0 || relay->told.state != RUNS || !take_back(relay, given_fd)) {
+	if (given_fd < 0 || relay->told.state != RUNS || (!is_stream(relay) && !take_back(relay, given_fd))) {
 		answer(call, -ESRCH, NULL, 0);
 		return;
 	}
@@ -618,40 +637,57 @@ static void freeze(struct call *call, struct relay *relay)
 static void resume(struct relay *relay)
 {
 	answer_freeze(relay, -ECANCELED);
+	drop_returned(relay);
 	relay->told.state = RUNS;
 	relay->end->pending = true;
 	memset(relay->told.move, 0, sizeof(relay->told.move));
 }
 
-/* The socket returns from another node: the file's input goes before the socket's unread data, and
- * the file's output after the data written to the socket. The frozen relay then resumes. */
-static void give_back(struct call *call, struct relay *relay)
+static bool append_buffer(struct buffer *to, const struct buffer *from)
 {
-	struct buffer in = { 0 }, out = { 0 };
+	return !length_of(from) || append(to, begin_of(from), length_of(from));
+}
+
+/*
+ * The socket returns from another node: the file's input goes before the socket's unread data, and the file's output
+ * after the data written to the socket. All that can fail happens here, while the migration can still be refused.
+ */
+static void prepare_return(struct call *call, struct relay *relay)
+{
+	struct buffer out = { 0 };
 	struct saved_relay state = { 0 };
-	bool whole = given_fd >= 0 && load(call, &state, &in, &out) && relay->told.state == FROZEN;
+	struct returned *returned = copy_of(&(struct returned){ 0 }, sizeof(*returned));
+	bool whole;
 
-	if (whole) {
-		ssize_t got;
-
-		do
-			got = receive(relay, &in, given_fd);
-		while (got > 0);
-		fill_out(relay, MOST_SAVED);
-		whole = append(&in, begin_of(&relay->in), length_of(&relay->in)) &&
-			append(&relay->out, begin_of(&out), length_of(&out));
-	}
-	if (whole) {
-		const struct buffer before = relay->in;
-
-		relay->in = in;
-		in = before;
-		take_flags(relay, state.flags & NEAR_ENDED);
-		resume(relay);
-	}
-	clear(&in);
+	drop_returned(relay);
+	relay->returned = returned;
+	returned->socket = fcntl(given_fd, F_DUPFD_CLOEXEC, 0);
+	whole = returned->socket >= 0 && relay->told.state == FROZEN && load(call, &state, &returned->in, &out) &&
+		take_back(relay, given_fd) && append_buffer(&returned->in, &relay->in) &&
+		append_buffer(&returned->out, &relay->out) && append_buffer(&returned->out, &out);
+	returned->flags = state.flags;
 	clear(&out);
+	if (!whole)
+		drop_returned(relay);
 	answer(call, whole ? 0 : -EIO, NULL, 0);
+}
+
+/* Resumes a frozen relay with the state that prepare_return() has made. */
+static void give_back(struct relay *relay)
+{
+	struct returned *returned = relay->returned;
+	const struct buffer in = relay->in, out = relay->out;
+
+	relay->in = returned->in;
+	relay->out = returned->out;
+	returned->in = in;
+	returned->out = out;
+	take_flags(relay, returned->flags & NEAR_ENDED);
+	if (returned->flags & SHUT_READS)
+		(void)shutdown(returned->socket, SHUT_RD);
+	if (returned->flags & SHUT_WRITES)
+		(void)shutdown(returned->socket, SHUT_WR);
+	resume(relay);
 }
 
 static void attempt(struct call *call)
@@ -673,9 +709,13 @@ static void attempt(struct call *call)
 	case OPERATION_FREEZE:
 		freeze(call, relay);
 		return;
-	case OPERATION_GIVE_BACK:
-		give_back(call, relay);
+	case OPERATION_PREPARE_RETURN:
+		prepare_return(call, relay);
 		return;
+	case OPERATION_GIVE_BACK:
+		if (relay->returned)
+			give_back(relay);
+		break;
 	case OPERATION_CONTINUE:
 		if (relay->told.state != RUNS)
 			resume(relay);

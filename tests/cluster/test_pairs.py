@@ -9,6 +9,7 @@ from ssi.host.paths import TOP
 from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon, set_fault
 from support.pairs import HEAD, SAID, Pair
+from support.relatives import spoil
 
 PROGRAM = TOP / "tests/programs/pairs.py"
 
@@ -439,6 +440,7 @@ else:
         ("open", "arrival-ended"),
         ("open", ""),
         ("shut", ""),
+        ("open", "images vanish"),
     ],
 )
 def test_the_bytes_in_transit_arrive_once_after_a_second_return(trio, peer, point):
@@ -449,7 +451,9 @@ def test_the_bytes_in_transit_arrive_once_after_a_second_return(trio, peer, poin
     pid = trio.run(1, "cat", "/root/late").strip()
     for node in "2", "1", "2":
         trio.run(3, "migrate", node, pid)
-    if point:
+    if point == "images vanish":  # nothing that can fail may follow the decision
+        spoil(trio, 1, "re[lt]*.img", "arrival-ready")
+    elif point:
         set_fault(trio, 1, point)
     failed = trio.try_run(3, "migrate", "1", pid).status != 0
     assert failed == (point == "arrival-restored")

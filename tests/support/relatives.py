@@ -83,11 +83,11 @@ def move(cluster: Cluster, pid: str, *nodes: int) -> None:
         assert cluster.run(3, "where_pid", pid) == f"{node}\n"
 
 
-def spoil(cluster: Cluster, node: int, images: str) -> None:
+def spoil(cluster: Cluster, node: int, images: str, point: str = "arrival-begun") -> None:
     """Have such images missing there in the next move, as if they were unreadable."""
     words = ("exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c", SPOIL)
     cluster.ssi(*words, images)
-    set_fault(cluster, node, "arrival-begun wait")
+    set_fault(cluster, node, f"{point} wait")
 
 
 def check_stays(

@@ -94,6 +94,7 @@ class ObjectOperation(enum.IntEnum):
     FREEZE = 40
     GIVE_BACK = 41
     CONTINUE = 42
+    PREPARE_RETURN = 43
     CONNECT = 48
     LISTEN = 49
     CARRY = 50

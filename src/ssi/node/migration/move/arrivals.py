@@ -352,7 +352,7 @@ class Arrivals:
         if continues:
             processes = self._criu.look_at(arrival.pid, arrival.scope)
             await self._shared_objects.claim(processes, arrival.directory)
-            await self._relays.give_back(arrival.directory, arrival.pids)
+            await self._relays.give_back(arrival.move)
             await self._relatives.await_zombies(arrival.pid, arrival.spec.children)
             # The caller of `migrate` need not wait for the rest, and CRIU occupies the CPU as soon
             # as it has the decision.

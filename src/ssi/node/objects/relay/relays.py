@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
-import errno
 import os
 import select
 import socket
@@ -20,13 +19,10 @@ import struct
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from ssi.node.base.surviving import surviving
 from ssi.node.base.tasks import Tasks
 from ssi.node.ioproxy.frames import Frame, ObjectKind, ObjectOperation, Type
 from ssi.node.ioproxy.ioproxy import IoProxy, ServedEnd
 from ssi.node.objects.relay.saved import SavedSocket, pass_descriptors
-from ssi.node.process.files.descriptors import list_open
-from ssi.node.process.files.device import duplicated
 from ssi.node.process.lifecycle.body import Body
 from ssi.node.process.lifecycle.table import Cell
 from ssi.node.process.table.bodies import Bodies
@@ -56,20 +52,6 @@ class Relay:
     state: RelayState
     move: str
     """The migration for which the relay is waiting or frozen."""
-
-
-def _name_returned(directory: Path, relay: Relay) -> Path:
-    """Return the name by which any ssid finds the image that a local relay is to take."""
-    return directory / f"returned-{relay.number}.img"
-
-
-def _find_socket(pids: Sequence[int], inode: int) -> tuple[int, int]:
-    """Return a process that has a socket, and its descriptor; raises OSError."""
-    for pid in pids:
-        for fd, target in list_open(pid):
-            if target == f"socket:[{inode}]":
-                return pid, fd
-    raise ProcessLookupError(errno.ESRCH, "its process has been killed")
 
 
 class Relays:
@@ -157,21 +139,16 @@ class Relays:
         if poller.poll(0):  # nothing can be written to a socket after its end of file
             self._finish(relay, continues=True)
             return False
-        _name_returned(path.parent, relay).hardlink_to(path)
+        await self._do(ObjectOperation.PREPARE_RETURN, path, fd, number=relay.number)
         return True
 
-    async def give_back(self, directory: Path, pids: Sequence[int]) -> None:
-        """Give the local relays the bytes that `pids` have brought home, before these resume."""
+    async def give_back(self, move: str) -> None:
+        """Resume the local relays with the bytes that a migration has brought home."""
         await self._io_proxy.wait_ready()
-        for relay in self._list(directory.name, (RelayState.FROZEN,)):
-            path = _name_returned(directory, relay)
-            with (
-                surviving("return the data of a socket"),
-                duplicated(*_find_socket(pids, relay.inode)) as fd,
-            ):
-                await self._do(ObjectOperation.GIVE_BACK, path, fd, number=relay.number)
-                relay.state, relay.move = RelayState.RUNS, ""
-                SavedSocket.read(path).shut(fd)
+        for relay in self._list(move, (RelayState.FROZEN,)):
+            relay.state, relay.move = RelayState.RUNS, ""
+            call = Frame(Type.CALL, ObjectKind.RELAY, ObjectOperation.GIVE_BACK, end=relay.number)
+            await self._io_proxy.do_own(call)
 
     # -- processes that leave --------------------------------------------------------------------
 
