@@ -79,6 +79,63 @@ def test_a_process_with_no_new_privs_stays_away(machines):
     assert alpha.run(f"where_pid {pid} && kill {pid}") == "2\n"
 
 
+def test_the_holder_of_an_flock_stays(machines):
+    refusal = machines[0].try_run("exec 3>lock; flock 3; exec migrate 2 $$").err
+    assert "lacks the feature 'flocks'" in refusal
+
+
+TIMER = """
+import os, select, subprocess, time
+timer = os.timerfd_create(time.CLOCK_MONOTONIC)
+os.timerfd_settime(timer, initial=0.01, interval=0.01)
+time.sleep(2)
+subprocess.run(["migrate", "2", str(os.getpid())], check=True)
+print(int.from_bytes(os.read(timer, 8), "little") > 190, len(select.select([timer], [], [], 10)[0]))
+"""
+
+
+def test_a_periodic_timer_keeps_its_unread_ticks(machines):
+    assert machines[0].run(shlex.join(["python3", "-c", TIMER])) == "True 1\n"
+
+
+def test_no_write_to_a_deleted_file_is_lost(machines):
+    """Node 2 opens the file by its name, and writes only when node 1 has removed that name."""
+    script = """
+        echo old >gone; exec 3<gone
+        onnode 2 sh -c 'exec 3>>gone; onnode 1 rm gone 3>&-; echo new >&3' 3<&-
+        onnode 2 sh -c 'echo 3 >/proc/sys/vm/drop_caches' 3<&-
+        cat <&3
+    """
+    assert machines[0].run(script) == "old\nnew\n"
+
+
+READS_INTO_MAPPING = """
+import errno, mmap, os
+file = os.open("mapped", os.O_RDWR)
+memory = mmap.mmap(file, 4096)
+print(os.getpid(), flush=True)
+os.readv(0, [memory])
+try:
+    os.fsync(file)
+except OSError as error:
+    print(errno.errorcode[error.errno])
+"""
+
+
+def test_fsync_reports_a_lost_read_into_a_mapping(machines):
+    """Node 1 takes the file while a read from its pipe has pinned the page on node 2."""
+    reader = shlex.join(["onnode", "2", "python3", "-c", READS_INTO_MAPPING])
+    script = f"""
+        head -c 4096 /dev/zero >mapped; rm -f said
+        {{
+            until [ -s said ] && grep -q request_wait /proc/$(cat said)/wchan; do sleep 0.5; done
+            echo other >>mapped; echo data
+        }} | {reader} | cat >said
+        tail -n1 said
+    """
+    assert machines[0].run(script) == "EIO\n"
+
+
 def test_a_long_job_resumes_after_a_stop(machines):
     alpha = machines[0]
     job = "echo $$; until [ -e go ]; do sleep 1; done; echo $$; cat"

@@ -76,6 +76,7 @@ TRUSTED = Feature("trusted", "a process with no_new_privs cannot return to its h
 SECUREBITS = Feature(
     "securebits", "a command started on another node loses its securebits, except root's noroot"
 )
+FLOCKS = Feature("flocks", "a process that holds an flock cannot migrate")
 QUIET = Feature("quiet", "each new listener waits until all nodes know of it")
 """Only the kernel of an older release can lack this and have `localhost`; `ALL` omits it."""
 
@@ -93,6 +94,7 @@ ALL = (
     NOTICES,
     Feature("queues", "mq_open fails with ENOSYS"),
     FIFOS,
+    FLOCKS,
     Feature("sockets", "connections to a Unix socket of another node are refused"),
     REBIND,
     ROOM,

@@ -17,11 +17,12 @@ import itertools
 import os
 import re
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from ssi.common import uapi
 from ssi.common.wire import Natural, Record
+from ssi.node.base import features
 from ssi.node.base.caller import Pid
 from ssi.node.base.processes import is_ending, kill, list_pids, state_of
 from ssi.node.base.smallfiles import read_bytes, read_record, read_text
@@ -84,12 +85,19 @@ def offer_locks(pid: int) -> list[Lock]:
 
 def _prepare_handover(pid: int, fd: int) -> None:
     """Raise BlockingIOError unless a file holds its flock, or the DLM has queued its request."""
-    try:
-        with duplicated(pid, fd) as mine:
-            fcntl.ioctl(mine, uapi.GFS2_FLOCK_HANDOVER)
-    except OSError as error:
-        if error.errno != errno.ENOTTY:  # the kernel lacks gfs2-flock-handover.patch
-            raise
+    with duplicated(pid, fd) as mine:
+        fcntl.ioctl(mine, uapi.GFS2_FLOCK_HANDOVER)
+
+
+def find_unsupported(held: Iterable[Lock], node: int) -> Iterator[Obstacle]:
+    """Yield a reason for each lock that another process could take during a migration."""
+    for lock in () if features.FLOCKS else held:
+        if lock.kind == "FLOCK":
+            yield Obstacle(
+                f"the process holds an flock on {lock.path}, and the kernel of node{node} lacks "
+                "the feature 'flocks'",
+                Remedy.AWAIT_UNLOCK,
+            )
 
 
 def _list_in_flock_queue(takers: Collection[int]) -> set[int]:
@@ -210,7 +218,9 @@ class Locks:
         return all(taker.ended.is_set() or taker.pid in in_line for taker in takers)
 
     async def check(self, locks: Collection[Lock], ours: Collection[int] = ()) -> None:
-        """Raise CannotMove if `locks` have a waiter other than the local processes `ours`."""
+        """Raise CannotMove if a process other than the local ones `ours` could get `locks`."""
+        if obstacle := next(find_unsupported(locks, self._rpc.node), None):
+            raise CannotMove(obstacle.reason, hint=obstacle.remedy)
         paths = {lock.inode: lock.path for lock in locks}
         if not paths:
             return

@@ -186,6 +186,8 @@ class Obstacles:
             if target.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo():
                 reason = f"descriptor {fd} is a FIFO, and this kernel lacks the feature 'fifos'"
                 found.append(Obstacle(reason))
+        if not features.FLOCKS:
+            found += locks.find_unsupported(locks.list_locks(pid), self._locator.node)
         if self._locator.bodies.find(pid):
             # A parent keeps a child proxy, which exits only with the process.
             found += (
