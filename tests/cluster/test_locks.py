@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, run_in_ramdisk
+from support.clusters import Cluster, set_fault
 
 KINDS = ("flock", "posix", "ofd")
 FILE = "/root/locked"
@@ -342,19 +342,35 @@ def test_record_locks_are_as_on_one_machine(trio: Cluster) -> None:
     assert trio.python(1, RECORDS).splitlines() == ["20 10", "20 10", "0"]
 
 
-# Tells the other nodes that the migration has reached a point, and gives them two seconds to act.
+# Keeps a migration at its point until a client has closed the connection. The root file system
+# cannot carry that message, because the client may delay the DLM.
 PAUSE = """\
-cd /run/ssi/public; rm -f fault.reached; echo departure-{} wait >fault
-(until [ -e fault.reached ]; do sleep 0.05; done; touch /sysroot/srv/paused; sleep 2
-echo >fault.reached) </dev/null >/dev/null 2>&1 &
+import pathlib, socket, time
+reached = pathlib.Path("/run/ssi/fault.reached")
+reached.unlink(missing_ok=True)
+server = socket.create_server(("192.168.50.1", 0))
+print(server.getsockname()[1], flush=True)
+client, _ = server.accept()
+while not reached.exists():
+    time.sleep(0.05)
+client.send(b"\\n")
+client.recv(1)
+reached.write_text("continue")
 """
-AWAIT_PAUSE = "echo started; until [ -e /srv/paused ]; do sleep 0.05; done; rm /srv/paused"
+AWAIT_PAUSE = "exec 3<>/dev/tcp/192.168.50.1/{}; echo started; read -r _ <&3"
+
+WAIT_FOR_FLOCK = """\
+flock "$0" echo has 3<&- &
+until read -r call _ </run/ssi/proc/$!/syscall && [ "$call" = 73 ]; do sleep 0.05; done
+exec 3<&-; wait
+"""
 
 DELAY_DLM = """\
 rules() {
     for end in sport dport; do ip rule $1 to 192.168.50.$2 ipproto tcp $end 21064 blackhole; done
 }
-rules add $1; sleep 6; rules del $1
+sleep 0  # loading this program may need the DLM
+rules add $1; exec 3<&-; sleep 4; rules del $1
 """
 
 
@@ -367,15 +383,18 @@ def hold_after_node_3(cluster):
 
 def start_at_pause(cluster, point, node, script, file, *words):
     """Run a script on `node` when the next migration from node 1 reaches a point."""
-    process = cluster.start(node, "sh", "-ec", f"{AWAIT_PAUSE}\n{script}", file, *words)
+    writable = 'mount -o remount,bind,rw /run/ssi && exec python3 -c "$0"'
+    port = int(cluster.start(1, "unshare", "-m", "sh", "-c", writable, PAUSE).stdout.readline())
+    script = f"{AWAIT_PAUSE.format(port)}\n{script}"
+    process = cluster.start(node, "bash", "-ec", script, file, *words)
     assert process.stdout.readline() == b"started\n"
-    run_in_ramdisk(cluster, 1, PAUSE.format(point))
+    set_fault(cluster, 1, f"departure-{point} wait")
     return process
 
 
 def test_a_waiter_that_comes_after_the_last_check_stays_behind(trio):
     holder = hold_after_node_3(trio)
-    waiting = start_at_pause(trio, "ready", 3, 'flock "$0" echo has', holder.file)
+    waiting = start_at_pause(trio, "ready", 3, WAIT_FOR_FLOCK, holder.file)
     holder.move(2)
     assert waiting.poll() is None
     holder.end()
