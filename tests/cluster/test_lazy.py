@@ -224,6 +224,8 @@ def test_a_child_has_lost_its_memory(trio: Cluster) -> None:
         trio.run(3, "migrate", "2", pid)
         assert process.stdout
         child = process.stdout.readline().decode().strip()
+        # A later SIGSTOP would keep the remaining pager from killing the child.
+        trio.node(2).wait_until("sh", "-c", '[ "$(SSI_PROC=local pgrep -cx -r T pager)" = 2 ]')
         assert is_missing(trio, 2, child)
         trio.run(2, "sh", "-c", BRINGER)
         wait_until(lambda: trio.try_run(1, "where_pid", pid).status == 1, "it has ended")
