@@ -23,7 +23,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
-#include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -36,6 +35,8 @@
 
 enum { LEAST = 8, DEPTH = 3, SPACES = 512, WANTED = 256, MESSAGES = 16 };
 enum { HEAR_MS = 100 };
+/* More than the pager's other descriptors. */
+enum { OTHER_FDS = 16 };
 enum { ARGUMENTS = 4, LOOK_MS = 500, NOWHERE = 0x10000, HIGHEST_BIT = 47, LOWEST_BIT = 30 };
 
 /* From criu/uffd.c. */
@@ -55,9 +56,8 @@ struct request {
 	uint64_t source, pages;
 };
 
-/* The userfaultfd of each address space, indexed like `spaces`; 0 is none. Both processes of the
- * pager share this array. */
-static int *descriptors;
+/* The userfaultfd of each address space, indexed like `spaces`; 0 is none. */
+static int descriptors[SPACES];
 
 static struct space spaces[SPACES];
 static struct request asked[DEPTH];
@@ -484,6 +484,20 @@ static bool has_end(int fd)
 	return ioctl(fd, UFFDIO_COPY, &copy) && is_gone();
 }
 
+/* Asks the kernel for the userfaultfds, because the child may have died just as it received one. */
+static void find_descriptors(void)
+{
+	size_t count = 0;
+
+	memset(descriptors, 0, sizeof(descriptors));
+	for (int fd = STDERR_FILENO + 1; fd < SPACES + OTHER_FDS && count < SPACES; fd++) {
+		struct uffdio_range range = { .start = NOWHERE, .len = PAGE };
+
+		if (!ioctl(fd, UFFDIO_WAKE, &range))
+			descriptors[count++] = fd;
+	}
+}
+
 /* Kills each process that touches a lost page, until no process with lost pages is left. */
 static void end_all(int main_process)
 {
@@ -542,10 +556,6 @@ int main(int argc, char **argv)
 	if (argc != ARGUMENTS)
 		return 2;
 	connection = (int)strtol(argv[2], NULL, 10);
-	descriptors =
-		mmap(NULL, SPACES * sizeof(*descriptors), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-	if (descriptors == MAP_FAILED)
-		fail("out of memory");
 	stay();
 	read_missing((int)strtol(argv[3], NULL, 10));
 	criu = meet_restorer((int)strtol(argv[1], NULL, 10));
@@ -566,6 +576,7 @@ int main(int argc, char **argv)
 	if (status) {
 		(void)fprintf(stderr, "pager: process %d is killed: some of its memory is lost\n", process);
 		(void)close(connection);
+		find_descriptors();
 		end_all(main_process);
 	}
 	return status != 0;

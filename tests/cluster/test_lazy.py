@@ -235,6 +235,43 @@ def test_a_child_has_lost_its_memory(trio: Cluster) -> None:
     wait_until(lambda: trio.try_run(2, *GO_ON).status == 1, "nobody waits for anybody")
 
 
+# Kills the fetching pager when the kernel has just given it the userfaultfd of a child, and prints
+# the child's wait status.
+KILL_AT_FORK = """
+import ctypes, os, pathlib, signal, subprocess, sys, time
+SEIZE, SYSCALL = 0x4206, 24
+ptrace = ctypes.CDLL(None).ptrace
+pid = int(sys.argv[1])
+pager = int(subprocess.check_output("pgrep -ox pager".split()))
+fetcher = int(subprocess.check_output(f"pgrep -P {pager}".split()))
+descriptors = pathlib.Path(f"/run/ssi/proc/{fetcher}/fd")
+children = pathlib.Path(f"/run/ssi/proc/{pid}/task/{pid}/children")
+
+assert ptrace(SEIZE, fetcher, 0, 0) == 0
+os.kill(pid, signal.SIGUSR2)
+os.waitpid(fetcher, 0)
+while sum("userfaultfd" in os.readlink(fd) for fd in descriptors.iterdir()) == 1:
+    ptrace(SYSCALL, fetcher, 0, 0)
+    os.waitpid(fetcher, 0)
+while not children.read_text():
+    time.sleep(0.05)
+child = int(children.read_text())
+assert ptrace(SEIZE, child, 0, 0) == 0
+os.kill(fetcher, signal.SIGKILL)
+os.waitpid(fetcher, 0)
+os.kill(pager, signal.SIGCONT)
+os.kill(child, signal.SIGUSR1)
+print(os.waitpid(child, 0)[1])
+"""
+
+
+def test_a_child_reads_no_zeros_if_the_pager_dies_during_its_fork(trio: Cluster) -> None:
+    with held(trio, "fork_later", MANY_MIB) as (pid, process):
+        trio.run(1, "sh", "-c", STOP, pid, "2")
+        assert trio.run(2, "env", "SSI_PROC=local", "python3", "-c", KILL_AT_FORK, pid) == "9\n"
+        assert process.wait() == 128 + 9
+
+
 @pytest.mark.slow
 def test_its_former_node_leaves_when_all_has_come(trio: Cluster) -> None:
     with held(trio, "wait", MANY_MIB) as (pid, process):

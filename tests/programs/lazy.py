@@ -244,6 +244,13 @@ def bear(memory: Memory) -> int:
     return memory.check()
 
 
+def fork_later(memory: Memory) -> int:
+    """Fork when a signal comes. The child looks at its memory after another signal."""
+    signal.sigwait([signal.SIGUSR2])
+    os.fork()
+    return wait(memory)
+
+
 def wait(memory: Memory) -> int:
     """Nothing is done until a signal comes."""
     signal.sigwait([signal.SIGUSR1])
@@ -267,6 +274,7 @@ def main() -> None:
             start,
             leave,
             bear,
+            fork_later,
             wait,
             scattered,
         )
