@@ -15,6 +15,7 @@ import time
 import unittest
 
 ALARM = signal.alarm
+HANGS_S = 400
 
 
 class Result(unittest.TestResult):
@@ -59,10 +60,15 @@ class Script(unittest.FunctionTestCase):
 
 
 def move_all(child):
-    moves = 0
+    moves, began = 0, time.time()
     for node in itertools.cycle("231"):
         if child.poll() is not None:
             return moves
+        if (
+            time.time() - (os.stat(RESULTS).st_mtime if os.path.exists(RESULTS) else began)
+            > HANGS_S
+        ):
+            child.send_signal(signal.SIGABRT)  # prints the tracebacks of the test that hangs
         found = subprocess.run(["pgrep", "-P", str(child.pid)], capture_output=True, check=False)
         for pid in *found.stdout.split()[:2], str(child.pid):
             done = subprocess.run(["migrate", node, pid], capture_output=True, check=False)
@@ -74,7 +80,7 @@ def move_all(child):
 if __name__ == "__main__":
     RESULTS, how, *modules = sys.argv[1:]
     if how == "moved":
-        words = [sys.executable, sys.argv[0], RESULTS, "stays", *modules]
+        words = [sys.executable, "-X", "faulthandler", sys.argv[0], RESULTS, "stays", *modules]
         os.environ["SUITE_MOVES"] = "1"
         with subprocess.Popen(words, stdout=sys.stderr) as runner:
             print(move_all(runner))
