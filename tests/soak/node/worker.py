@@ -24,6 +24,8 @@ LIMITS = re.compile(
     "there is no process|is already being migrated"
     "|other processes of its session are on|has [0-9]+ pending connections"
     "|is blocked on the root file system|its child is just starting"
+    # A starting JVM opens the file of each dead JVM, which another JVM may then remove.
+    r"|migrate: ([0-9]+): .* /tmp/hsperfdata_\w+/(?!\1 )[0-9]+ was renamed or removed"
 )
 """The refusals of `migrate` that need no fault."""
 
