@@ -420,3 +420,30 @@ def test_quiet_listeners_count_for_the_limit(trio):
         trio.run(1, "bash", "-c", f": </dev/tcp/127.0.0.1/{highest}")
     finally:
         server.communicate(b"\n")
+
+
+PROBES_ITSELF = """
+import errno, os, socket, subprocess, threading
+server = socket.create_server(("127.0.0.1", 0))
+refused = threading.Event()
+
+def probe():
+    while True:
+        with socket.socket(socket.AF_INET6) as client:
+            if client.connect_ex(("::1", server.getsockname()[1])) == errno.ECONNREFUSED:
+                refused.set()
+
+threading.Thread(target=probe, daemon=True).start()
+for node in "232":
+    refused.wait()
+    subprocess.run(["migrate", node, str(os.getpid())], check=True)
+    refused.clear()
+    if not refused.wait(30):
+        exit(f"connect blocks on node{node}")
+print("refused")
+"""
+
+
+def test_a_server_that_migrates_is_still_refused_in_the_other_family(trio):
+    """A client of the name `localhost` tries ::1 before 127.0.0.1."""
+    assert trio.python(1, PROBES_ITSELF) == "refused\n"

@@ -88,7 +88,10 @@ def choose_servers(state: State, own: int, address: str) -> Iterator[tuple[Port,
     leaving: dict[int, set[Port]] = {}
     for one in state.listeners.list_living(state.view):
         leaving.setdefault(one.node, set()).update(one.leaving)
-    for port, nodes in state.listeners.find_nodes(state.view, address).items():
+    # A port is queued for both families, although its server may listen on only one.
+    servers: dict[Port, set[int]] = {port: set() for port in leaving.get(own, ())}
+    servers |= state.listeners.find_nodes(state.view, address)
+    for port, nodes in servers.items():
         staying = {node for node in nodes if port not in leaving[node]}
         # The source node queues its own clients' packets until the migration has ended.
         if not staying or port in leaving.get(own, ()):
