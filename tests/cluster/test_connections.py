@@ -505,3 +505,34 @@ def test_the_director_dies_from_where_it_has_come(trio: Cluster) -> None:
         assert talk.end()[1] == [f"node{director}", f"node{target}"]
         trio.run(client, "kill", pid)
     trio.reset(1, 2, 3)
+
+
+WRITES_TO_CLOSED = """
+import os, socket, subprocess, sys, time
+host = sys.argv[1]
+server = socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+client = socket.create_connection(server.getsockname()[:2])
+peer, _ = server.accept()
+server.close()
+if child := os.fork():
+    client.close()
+    peer.recv(1)
+    peer.close()
+    exit(os.waitpid(child, 0)[1] != 0)
+peer.close()
+subprocess.run(["migrate", "2", str(os.getpid())], check=True)
+client.send(b"x")
+assert client.recv(1) == b""
+deadline = time.monotonic() + 20
+try:
+    while time.monotonic() < deadline:
+        client.send(b"x")
+        time.sleep(0.1)
+except BrokenPipeError:
+    print("EPIPE")
+"""
+
+
+@pytest.mark.parametrize("address", LOOPBACK)
+def test_a_write_to_a_closed_peer_fails_after_a_migration(trio: Cluster, address: str) -> None:
+    assert trio.python(1, WRITES_TO_CLOSED, address) == "EPIPE\n"

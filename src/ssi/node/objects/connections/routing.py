@@ -7,7 +7,7 @@ from pathlib import Path
 
 from ssi.common import uapi
 from ssi.common.addresses import node_address
-from ssi.node.base.routes import Routes, Rule
+from ssi.node.base.routes import LOCAL_PREFERENCE, Routes, Rule
 from ssi.node.objects.connections.buffer import DEVICE
 
 SYSCTL = Path("/proc/sys/net")
@@ -26,6 +26,7 @@ CRIUS = uapi.CRIU_MARK
 """Marks a packet that CRIU sends to a restored socket in the name of the other end."""
 
 _TABLES = 5000
+_RESETS = _TABLES - 1
 
 
 def mark_of(node: int) -> int:
@@ -73,6 +74,10 @@ class MarkRoutes:
         for ipv6 in False, True:
             line.defer_local(ipv6=ipv6)
             self._route(line, HERE, ipv6=ipv6)  # the rules give packets for ::1 this mark
+        # The kernel sends a reset to ::1 only through the interface of the packet that it answers.
+        # The reset needs a route there before the rules can mark it.
+        line.set_route("::1/128", self._interface, _RESETS)
+        line.add_rule(Rule(LOCAL_PREFERENCE + 1, _RESETS, is_ipv6=True))
 
     def _route(self, line: Routes, mark: int, *, ipv6: bool) -> None:
         table, everywhere = _TABLES + mark - HERE, "::/0" if ipv6 else "0.0.0.0/0"
