@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import re
 from pathlib import Path
 
@@ -93,6 +94,7 @@ def parse_settings(cmdline: str) -> Settings:
     return Settings(node=node, token_ms=int(token_ms), **given)
 
 
+@functools.cache
 def name_hypervisor() -> str:
     """Return what runs this virtual node, in systemd's words; empty for a physical node."""
     if "User Mode Linux" in Path("/proc/cpuinfo").read_text():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Evaluates a unit's Condition and Assert settings, in a thread of `in_userland`."""
+"""Evaluates a unit's Condition and Assert settings."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pathlib import Path
 from ssi.node.base.settings import name_hypervisor
 from ssi.node.services.units.syntax import parse_flag
 from ssi.node.services.units.unit import Unit
+from ssi.node.userland.inside import in_userland
 
 
 def _is_writable(path: str) -> bool:
@@ -55,8 +56,13 @@ def _holds(name: str, value: str) -> bool:
     return bool(TESTS[name](value.removeprefix("!"))) != value.startswith("!")
 
 
-def find_unmet(unit: Unit, kind: str) -> str:
+async def find_unmet(unit: Unit, kind: str) -> str:
     """Return a setting of the kind ``Condition`` or ``Assert`` that forbids a start, or ""."""
+    name_hypervisor()  # fills the cache, because the thread must not read /proc
+    return await in_userland(lambda: _find_unmet(unit, kind))
+
+
+def _find_unmet(unit: Unit, kind: str) -> str:
     given = [(name, value) for name in TESTS for value in unit.all(kind + name)]
     unmet = [one for one in given if not _holds(*one)]
     # Of the settings that begin with |, one is enough.

@@ -62,7 +62,7 @@ class Workplace(UnitCommands):
         unit = run.unit
         for kind, result in ("Condition", SKIPPED), ("Assert", "assert"):
             if any(one.startswith(f"Unit.{kind}") for one in unit.settings) and (
-                unmet := await in_userland(lambda kind=kind: find_unmet(unit, kind))  # type: ignore[misc]
+                unmet := await find_unmet(unit, kind)
             ):
                 return result, unmet
         if unit.flag("DynamicUser"):
