@@ -31,7 +31,7 @@ MAY_DIFFER = {
     "a deleted file is opened without its name": "/fd/deleted",
     "a pipe that stays behind has two more lines": r"/fdinfo/stdout\ (as-pipe|cuse-handle)",
     "CRIU has used root's rights, and has written to the mappings": r"/stat\ 9 | /smaps\ [13]",
-    "the file names the last timed wait that was interrupted, which is CRIU's": "/wait_left_ns",
+    "the last timed wait that was interrupted is CRIU's": r"/wait_left_ns\ call",
 }
 if CPUS != "1":
     MAY_DIFFER["each kernel numbers its one anonymous inode on whichever CPU it boots"] = r"""

@@ -89,6 +89,8 @@ def split(name, text):
     """Yield the values of a file, each with a key."""
     if name == "stat":
         yield from enumerate(text.rpartition(")")[2].split(), 3)
+    elif name == "wait_left_ns":
+        yield from zip(("time", "call"), text.split(), strict=True)
     elif name == "children":
         yield "", sorted(text.split())
     elif name in {"maps", "smaps"}:
