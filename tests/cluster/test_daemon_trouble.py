@@ -141,6 +141,15 @@ def test_a_new_daemon_bears_a_file_system_that_was_unmounted(single: Cluster) ->
     assert find_daemon(single) == daemon
 
 
+def test_the_first_close_of_a_file_in_proc_does_not_wait_for_the_daemon(single: Cluster) -> None:
+    """A child of ssid closes the files of ssid's threads, while ssid waits for the child's exec."""
+    pid = single.run(1, "sh", "-c", "setsid sleep 1d </dev/null >/dev/null 2>&1 & echo $!").strip()
+    script = f"""{FIND_DAEMON} (sleep 15; echo waited; kill -CONT $daemon) &
+        exec 3</proc/{pid}/root/proc/cpuinfo; kill -STOP $daemon
+        exec 3<&-; kill $!; kill -CONT $daemon; echo closed"""
+    assert run_in_ramdisk(single, 1, script).out == "closed\n"
+
+
 # In front of the real module, once.
 SLOW_ASYNCIO = """\
 import os, sys, time

@@ -57,6 +57,7 @@ UNANSWERED = frozenset({Op.FORGET, Op.BATCH_FORGET})
 MINOR = 45
 ROOT = 1
 DIRECT_IO = 1
+NO_FLUSH = 1 << 5
 BUFFER = 1 << 18
 """The buffer size for the largest request, with a margin. The kernel requires at least 8 KiB."""
 

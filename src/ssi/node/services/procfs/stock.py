@@ -43,7 +43,8 @@ class StockTree(ProcTree):
         if name and request.op == Op.GETATTR:
             return fuse.pack_attributes(_describe(name), LONG_S)
         if request.op == Op.OPEN:
-            return fuse.pack_open(0, fuse.DIRECT_IO)  # most files have no size
+            # Most files have no size. A close must not wait for ssid: see fuse-elsewhere.patch.
+            return fuse.pack_open(0, fuse.DIRECT_IO | fuse.NO_FLUSH)
         return await super().answer(request)
 
     def _local(self, name: str, name_s: float) -> FuseEntry:
