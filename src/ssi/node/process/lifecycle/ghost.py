@@ -498,7 +498,8 @@ def on_body_change(ghost: Ghost, sender: int, report: messages.BodyChanged, uid:
     if not is_final(report.status):
         return on_status(ghost, report.status)
     if ghost.left_by >= 0:
-        return ghost  # a repeated report
+        # A new ssid repeats the report. If it says that no user is left, no UsersEnded follows.
+        return ghost if report.others else on_users_end(ghost, sender)
     users = replace(ghost.users, ended=not report.others)
     return on_status(replace(ghost, users=users, left_by=-1 if users.gone else uid), report.status)
 

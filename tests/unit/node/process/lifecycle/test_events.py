@@ -73,6 +73,19 @@ def test_a_fork_keeps_descriptors_until_their_last_user_has_ended():
     assert TellGhost(GhostOrder.STATE) in table.effects
 
 
+@pytest.mark.parametrize("has_forked", [False, True])
+def test_a_repeated_exit_report_can_say_that_the_last_user_has_ended(has_forked):
+    """The body's ssid was killed before the answer. The next one sends no UsersEnded."""
+    table = connect()
+    table.tell(ghost.on_body_change, 2, messages.BodyChanged("id", EXITED, True), 0)
+    if has_forked:
+        table.take(ghost.on_fork, PID + 1, 2)
+    table.take(ghost.on_body_change, 2, messages.BodyChanged("id", EXITED, False), -1)
+    if not has_forked:
+        table.take(ghost.on_fork, PID + 1, 2)
+    assert TellGhost(GhostOrder.STATE) in table.effects
+
+
 def test_a_ghost_ends_if_its_node_has_booted_again():
     table = connect()
     table.see({**BOOTS, 2: "later"})
