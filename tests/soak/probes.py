@@ -87,7 +87,8 @@ def find_leftovers(cluster: Cluster) -> Iterator[str]:
 
 def describe(cluster: Cluster) -> Iterator[str]:
     """Yield each node's processes and ssid's records, as far as the node answers."""
-    records = f"cd /run/ssi; grep -rs '' {RECORDS} standins peers | cut -c -2000"
+    files = f"find {RECORDS} standins peers -type f ! -name '*.img'"
+    records = f"cd /run/ssi; {files} | xargs grep -Hs '' | cut -c -2000"
     for node in cluster.status():
         for script, ramdisk in (f"SSI_PROC=local {PROCESSES}", False), (records, True):
             with contextlib.suppress(subprocess.TimeoutExpired, UnicodeError):
