@@ -31,10 +31,12 @@ def split_lives(samples: Iterable[Sample], faults: Sequence[Fault]) -> list[list
 
 
 def list_lows(life: Sequence[Sample]) -> list[int]:
-    """Return the lowest size in each sixth of a life's time that has samples."""
-    start, length_s = life[0].moment, life[-1].moment - life[0].moment
-    sixths = itertools.groupby(life, lambda one: min(5, 6 * (one.moment - start) // length_s))
-    return [min(one.kilobytes for one in some) for _, some in sixths]
+    """Return the lowest size in each sixth of a life's samples.
+
+    The sixths have equal numbers of samples, because the minimum of fewer samples is higher.
+    """
+    sixths = itertools.groupby(enumerate(life), lambda pair: 6 * pair[0] // len(life))
+    return [min(one.kilobytes for _, one in some) for _, some in sixths]
 
 
 def check_restarts(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterator[str]:

@@ -33,6 +33,13 @@ def test_memory(size, minutes, count):
     assert len(list(growth.check_memory(samples, []))) == count
 
 
+def test_fewer_samples_on_a_slow_host_are_no_leak():
+    """The size rises and falls all the time, so few samples are unlikely to include a low one."""
+    often = [sample(n / 3, 24_000 + 1000 * (n % 7)) for n in range(120)]
+    rarely = [sample(45, 26_000), sample(50, 29_000), sample(56, 27_000), sample(62, 28_000)]
+    assert not list(growth.check_memory([*often, *rarely], []))
+
+
 def test_a_pid_that_repeats_after_a_boot_is_another_process():
     samples = [sample(0), sample(1), sample(3)]
     assert growth.split_lives(samples, [Fault("crash", 1, 100, 120)]) == [samples[:2], samples[2:]]
