@@ -18,6 +18,7 @@ from ssi.host.paths import TOP
 from ssi.testing import wait_until
 from support.clusters import DISK, DRIVER, Ssi, answers, kill_daemon, run_in_ramdisk, started
 from support.hosts import remote_hosts
+from support.marks import only_with
 from support.person import Person
 
 APPEND = """
@@ -298,6 +299,7 @@ def test_condas_python_serves_on_both_hosts(ssi, person, hosts):
 
 
 @pytest.mark.slow
+@only_with("uml")  # QEMU does not take a node's features from the host's /proc/cpuinfo
 def test_a_process_does_not_move_to_a_lesser_cpu(ssi, hosts):
     # UML searches the host's flags for substrings, so avx512_vpopcntdq would count as popcnt.
     hosts[0].run("sed 's/popcnt//g' /proc/cpuinfo >/tmp/cpu; mount --bind /tmp/cpu /proc/cpuinfo")
