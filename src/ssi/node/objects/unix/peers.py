@@ -58,7 +58,9 @@ def find_clients(inode: int) -> set[int]:
 
 
 def ask_unix(inode: int) -> UnixSocketInfo:
-    """Return the kernel's description of the Unix socket with `inode`."""
+    """Return the kernel's description of the Unix socket with `inode`; 0 means no socket."""
+    if not inode:
+        return UnixSocketInfo()
     for one in list_reports(_SHOW, inode):
         more = one.attributes
         peer, unread = (

@@ -3,6 +3,9 @@
 
 from __future__ import annotations
 
+import os
+import socket
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,6 +16,7 @@ from ssi.common.wire import Message
 from ssi.node.base import socketnames as names
 from ssi.node.base.peer import Peer
 from ssi.node.base.socketnames import NAMELESS, SocketName
+from ssi.node.objects.unix.peers import UnixSocketInfo, ask_unix
 from ssi.node.objects.unix.service import ConnectSocket
 
 inodes = st.integers(1, 2**64 - 1)
@@ -61,3 +65,13 @@ def test_credentials_survive_the_wire(pid: int, uid: int, gid: int, groups: list
     peer = Peer(pid % 2**22, uid, gid, tuple(groups))
     request = ConnectSocket(b"handle", 1, False, peer, NAMELESS)
     assert wire.load(ConnectSocket, sent(request)) == request
+
+
+def test_the_peer_of_a_socket_whose_other_end_is_closed_is_gone(caplog) -> None:
+    near, far = socket.socketpair()
+    far.close()
+    with near:
+        own = ask_unix(os.fstat(near.fileno()).st_ino)
+        assert own.left
+        assert ask_unix(own.peer) == UnixSocketInfo()
+    assert not caplog.messages
