@@ -15,6 +15,8 @@ TREND_S = 60 * 60
 """From this age on, the second half of a daemon's life is judged: the first half fills caches."""
 TREND_KB = 300
 """A leak raises the lowest size by more than this from each sixth of a life to the next."""
+IDLE_KB = 4_000
+"""The most that an idle daemon may keep of that, after it has trimmed its heap."""
 SPARE_DESCRIPTORS = 16 + 2 * (len(NODES) - 1)
 """Devices, and two connections with each node: a daemon keeps them after their first use."""
 
@@ -64,9 +66,12 @@ def check_memory(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterator
                 yield f"{name} grows steadily: at least {lows} KB in the last three sixths"
 
 
-def check_descriptors(before: Iterable[Sample], after: Iterable[Sample]) -> Iterator[str]:
-    """An idle daemon has about as many descriptors after the run as before."""
-    had = {(one.node, one.daemon): one.descriptors for one in before}
+def check_idle(before: Iterable[Sample], after: Iterable[Sample]) -> Iterator[str]:
+    """An idle daemon has about as many descriptors and as much memory after the run as before."""
+    earlier = {(one.node, one.daemon): one for one in before}
     for one in after:
-        if one.descriptors > (count := had[one.node, one.daemon]) + SPARE_DESCRIPTORS:
-            yield f"{one.daemon} of node{one.node} has {one.descriptors} descriptors, not {count}"
+        first, name = earlier[one.node, one.daemon], f"{one.daemon} of node{one.node}"
+        if one.descriptors > first.descriptors + SPARE_DESCRIPTORS:
+            yield f"{name} has {one.descriptors} descriptors, not {first.descriptors}"
+        if one.kilobytes > first.kilobytes + IDLE_KB:
+            yield f"{name} has {one.kilobytes} KB, not {first.kilobytes}"

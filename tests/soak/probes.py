@@ -16,7 +16,10 @@ from support.clusters import Cluster
 # Shell builtins only: a fork for each process would be a load of its own.
 MEASURE = """\
 show() {
-    while read -r key value _; do [ "$key" = RssAnon: ] && size=$value; done </proc/$2/status
+    size=0
+    while read -r key value _; do
+        case $key in RssAnon:|VmSwap:) size=$((size + value)) ;; esac
+    done </proc/$2/status || return
     set -- "$1" "$2" /proc/$2/fd/*
     echo "$1 $2 $size $(($# - 2))"
 }
@@ -43,7 +46,10 @@ def _run_in_ramdisk(cluster: Cluster, node: int, script: str) -> str:
 
 
 def measure(cluster: Cluster, node: int) -> list[Sample]:
-    """Return the sizes of a node's ssid and I/O proxy, as far as they run."""
+    """Return the sizes of a node's ssid and I/O proxy, as far as they run.
+
+    A size includes the swapped pages, because leaked memory is the first to be swapped out.
+    """
     rows = [line.split() for line in _run_in_ramdisk(cluster, node, MEASURE).splitlines()]
     return [
         Sample(row[0], node, steady_time(), *map(int, row[1:])) for row in rows if len(row) == 4

@@ -68,11 +68,17 @@ class Run:
             self._stop_workers()
             self._check_files()
         self._wait(lambda: probes.find_leftovers(self._cluster), "nothing is left")
-        self._wait(lambda: growth.check_descriptors(idle, self._sample()), "descriptors are closed")
-        # The sizes of idle daemons are smaller, and would hide a leak.
         self._check(*self._sample())
-        # A refusal harms nothing, and so does not end the run early.
-        require(checks.check_refusals(*self._journal.snapshot()))
+        self._wait(lambda: growth.check_idle(idle, self._sample()), "the idle daemons shrink")
+        for before, after in zip(idle, self._sample(), strict=True):
+            self._journal.say(
+                f"idle {after.daemon} of node{after.node}: {before.kilobytes} to {after.kilobytes} "
+                f"KB, {before.descriptors} to {after.descriptors} descriptors"
+            )
+        # Neither a refusal nor growth spoils the other checks, so they do not end the run early.
+        operations, active = self._journal.snapshot()
+        growing = growth.check_memory(self._journal.samples, active)
+        require(itertools.chain(checks.check_refusals(operations, active), growing))
 
     def close(self) -> None:
         while self._workers:
@@ -217,7 +223,6 @@ class Run:
             itertools.chain(
                 checks.check_operations(operations, active),
                 growth.check_restarts([*self._journal.samples, *idle], active),
-                growth.check_memory(self._journal.samples, active),
             )
         )
 

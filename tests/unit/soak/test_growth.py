@@ -59,7 +59,9 @@ def test_a_new_daemon_needs_its_own_fault(fault, count):
     assert len(list(growth.check_restarts([sample(1), sample(2, pid=71)], [fault]))) == count
 
 
-@pytest.mark.parametrize(("descriptors", "count"), [(65, 0), (90, 1)])
-def test_descriptors(descriptors, count):
-    after = [sample(9, descriptors=descriptors)]
-    assert len(list(growth.check_descriptors([sample(0)], after))) == count
+@pytest.mark.parametrize(
+    ("descriptors", "kilobytes", "count"), [(65, 26_000, 0), (90, 24_000, 1), (55, 32_000, 1)]
+)
+def test_an_idle_daemon(descriptors, kilobytes, count):
+    after = [sample(9, kilobytes, descriptors=descriptors)]
+    assert len(list(growth.check_idle([sample(0)], after))) == count
