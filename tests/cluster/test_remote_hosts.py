@@ -18,7 +18,6 @@ from ssi.host.paths import TOP
 from ssi.testing import wait_until
 from support.clusters import DISK, DRIVER, Ssi, answers, kill_daemon, run_in_ramdisk, started
 from support.hosts import remote_hosts
-from support.marks import only_with
 from support.person import Person
 
 APPEND = """
@@ -50,6 +49,17 @@ with sqlite3.connect("/root/rows.db", timeout=200, isolation_level=None) as rows
     print(*rows.execute("select count(distinct number) from rows").fetchone())
     print(*rows.execute("pragma integrity_check").fetchone())
 """
+WITHOUT_POPCNT = {
+    # UML searches the host's flags for substrings, so avx512_vpopcntdq would count as popcnt.
+    "uml": "sed 's/popcnt//g' /proc/cpuinfo >/tmp/cpu; mount --bind /tmp/cpu /proc/cpuinfo",
+    "qemu": """
+mount -t tmpfs -o mode=755 none /usr/local/bin
+wrapper=/usr/local/bin/qemu-system-x86_64
+echo '#!/bin/sh' >$wrapper
+echo 'exec /usr/bin/qemu-system-x86_64 "$@" -global x86_64-cpu.popcnt=off' >>$wrapper
+chmod 755 $wrapper
+""",
+}
 BORROWING = """
 import sys
 from ssi.testing import Cluster
@@ -299,10 +309,8 @@ def test_condas_python_serves_on_both_hosts(ssi, person, hosts):
 
 
 @pytest.mark.slow
-@only_with("uml")  # QEMU does not take a node's features from the host's /proc/cpuinfo
 def test_a_process_does_not_move_to_a_lesser_cpu(ssi, hosts):
-    # UML searches the host's flags for substrings, so avx512_vpopcntdq would count as popcnt.
-    hosts[0].run("sed 's/popcnt//g' /proc/cpuinfo >/tmp/cpu; mount --bind /tmp/cpu /proc/cpuinfo")
+    hosts[0].run(WITHOUT_POPCNT[DRIVER.name])
     with started(ssi, 2, "--hosts", "a") as cluster:
         done = cluster.try_run(1, "sh", "-c", f"{SLEEPER}; migrate 2 $!; kill $!")
         assert done.status == 0
