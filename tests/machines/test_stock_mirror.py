@@ -145,7 +145,7 @@ def test_a_long_job_resumes_after_a_stop(machines):
     before, after, read = alpha.run("cat job/output").split()
     assert (after, read) == (before, "input")
     log = alpha.run("cat job/log; rm -r job go")
-    assert log.count("beginning") == 1
+    assert log.count("starting from the beginning") == 1
     assert "this kernel cannot report the job's changes" in log
 
 
