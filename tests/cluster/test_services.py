@@ -77,6 +77,7 @@ def test_files_in_run_are_made(trio: Cluster) -> None:
 
 
 def test_what_programs_log_is_found(trio: Cluster) -> None:
+    trio.node(2).wait_until("test", "-S", "/dev/log")
     trio.run(2, "logger", "hello")
     trio.run(3, "onnode", "2", "logger", "from three")
     log = "/cluster/node2/var/log/cluster/syslog"

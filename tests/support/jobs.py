@@ -60,7 +60,9 @@ print(*(os.waitpid(pid, 0)[1] >> 8 for pid in (zombie, child)))
 """
 # As `sudo` does, the process shares its connection to the syslog with a child.
 LOGS = f"""
-import os, socket
+import os, socket, time
+while not os.path.exists("/dev/log"):  # a node runs commands before its syslogd has started
+    time.sleep(0.1)
 log = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
 log.connect("/dev/log")
 if os.fork():
