@@ -96,6 +96,8 @@ class Sample:
     pid: int
     kilobytes: int
     descriptors: int
+    blocks: int = 0
+    """The blocks that Python has in use after a garbage collection; 0 for the I/O proxy."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -20,13 +20,13 @@ show() {
     while read -r key value _; do
         case $key in RssAnon:|VmSwap:) size=$((size + value)) ;; esac
     done </proc/$2/status || return
-    set -- "$1" "$2" /proc/$2/fd/*
-    echo "$1 $2 $size $(($# - 2))"
+    set -- "$1" "$2" "$3" /proc/$2/fd/*
+    echo "$1 $2 $size $(($# - 3)) $3"
 }
-read -r ssid </run/ssi/ssid.pid; show ssid "$ssid"
+read -r ssid </run/ssi/ssid.pid; read -r blocks </run/ssi/heap-blocks; show ssid "$ssid" "$blocks"
 for process in /proc/[0-9]*; do
     read -r pid name _ parent _ <$process/stat && [ "$name" = "(porter)" ] || continue
-    read -r name </proc/$parent/comm && [ "$name" != porter ] && show porter "$pid" && break
+    read -r name </proc/$parent/comm && [ "$name" != porter ] && show porter "$pid" 0 && break
 done 2>/dev/null
 """
 RECORDS = "ghosts bodies departures arrivals pagers kept connections undo"
@@ -52,7 +52,7 @@ def measure(cluster: Cluster, node: int) -> list[Sample]:
     """
     rows = [line.split() for line in _run_in_ramdisk(cluster, node, MEASURE).splitlines()]
     return [
-        Sample(row[0], node, steady_time(), *map(int, row[1:])) for row in rows if len(row) == 4
+        Sample(row[0], node, steady_time(), *map(int, row[1:])) for row in rows if len(row) == 5
     ]
 
 

@@ -7,7 +7,7 @@ import collections
 import re
 from collections.abc import Iterable, Iterator
 
-from soak.growth import list_lows, split_lives
+from soak.growth import split_lives
 from soak.history import FAILED, NODES, OK, REFUSED
 from soak.journal import Journal
 from soak.run import Settings
@@ -39,7 +39,7 @@ def summarize(settings: Settings, journal: Journal) -> Iterator[str]:
         first, last = life[0], life[-1]
         yield (
             f"{daemon} of node{node}, longest life, {(last.moment - first.moment) / 60:.1f} min: "
-            f"{first.kilobytes} to {last.kilobytes} KB (lows by sixth: {list_lows(life)}), "
+            f"{first.kilobytes} to {last.kilobytes} KB, {first.blocks} to {last.blocks} blocks, "
             f"{first.descriptors} to {last.descriptors} descriptors"
         )
 

@@ -20,9 +20,6 @@ from soak.plan import Step, plan_rounds, spared_node
 from support.clusters import Cluster
 from support.hosts import Host
 
-SAMPLE_S = 20
-"""The interval of the samples in a calm: a single sample may meet the buffer of a move."""
-
 
 @dataclasses.dataclass(frozen=True)
 class Settings:
@@ -43,7 +40,6 @@ class Run:
         self._workers: dict[int, workers.NodeWorkers] = {}
         self._starts = itertools.count(1)
         self._judged = 0
-        self._is_calm = False
 
     def perform(self) -> None:
         """Carry out the run; raises Violation."""
@@ -73,7 +69,8 @@ class Run:
         for before, after in zip(idle, self._sample(), strict=True):
             self._journal.say(
                 f"idle {after.daemon} of node{after.node}: {before.kilobytes} to {after.kilobytes} "
-                f"KB, {before.descriptors} to {after.descriptors} descriptors"
+                f"KB, {before.blocks} to {after.blocks} blocks, "
+                f"{before.descriptors} to {after.descriptors} descriptors"
             )
         # Neither a refusal nor growth spoils the other checks, so they do not end the run early.
         operations, active = self._journal.snapshot()
@@ -93,8 +90,6 @@ class Run:
             operations, active = self._journal.snapshot()
             require(checks.check_outcomes(operations[self._judged :], active))
             self._judged = len(operations)
-            if self._is_calm and steady_time() > self._journal.samples[-1].moment + SAMPLE_S:
-                self._measure()
             return missing()
 
         wait_for_none(look, what)
@@ -161,7 +156,7 @@ class Run:
 
     def _calm(self) -> None:
         """Wait until all that the faults have touched has ended or works, and check the history."""
-        since, self._is_calm = steady_time(), True
+        since = steady_time()
         self._await_pending(*WORKLOADS)
         receivers = [f"{name}-in" for name in checks.CHANNELS]
         self._wait(lambda: self._find_silent(since, *receivers), "each receiver gets a word")
@@ -169,7 +164,6 @@ class Run:
             self._wait(lambda: probes.find_incomplete_halves(self._cluster), "the mirror is whole")
         for one in self._workers.values():
             one.trim_log()
-        self._is_calm = False
         self._measure()
         self._check()
 

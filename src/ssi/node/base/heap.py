@@ -5,11 +5,16 @@ from __future__ import annotations
 
 import ctypes
 import gc
+import sys
 
 from ssi.node.base.idle import IDLE_MODE
 from ssi.node.base.libc import LIBC
+from ssi.node.base.smallfiles import replace_file
+from ssi.node.base.surviving import surviving
 
 TRIM_S = 10.0
+BLOCKS = "/run/ssi/heap-blocks"
+"""The number of blocks in use. Unlike the process's size, it tells a leak from fragmentation."""
 
 _M_ARENA_MAX = -8
 
@@ -25,7 +30,9 @@ def use_one_arena() -> None:
 async def trim() -> None:
     """Give the free pages of the heap back to the kernel, until cancelled."""
     while True:
-        await IDLE_MODE.wait_poll(TRIM_S)
         # Python would not look at old objects for half an hour. The loaded modules are frozen.
         gc.collect()
         LIBC.malloc_trim(ctypes.c_size_t(0))
+        with surviving("record the size of the heap"):
+            replace_file(BLOCKS, b"%d\n" % sys.getallocatedblocks())
+        await IDLE_MODE.wait_poll(TRIM_S)
