@@ -23,6 +23,9 @@ KERNEL_MIB = 32
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 
+BOARD = "q35,sata=off,smbus=off"
+"""The board `pc` computes its interrupt routes in ACPI code, which is slow when emulated."""
+
 WITH_KVM = "-accel", "kvm", "-cpu", "host"
 EMULATED = "-accel", "tcg,thread=multi,tb-size=128", "-cpu", "Nehalem"
 """Programs would use the vector instructions of a newer CPU, which QEMU emulates slowly."""
@@ -110,7 +113,7 @@ def _machine_argv(
     return [
         PROGRAM,
         *("-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-sandbox", SANDBOX),
-        *("-machine", "pc", *(WITH_KVM if machine.uses_kvm else EMULATED), "-m", f"{memory_mib}M"),
+        *("-machine", BOARD, *(WITH_KVM if machine.uses_kvm else EMULATED), "-m", f"{memory_mib}M"),
         *("-kernel", _name_file(machine.kernel), "-initrd", _name_file(machine.ramdisk)),
         *("-append", " ".join([*common, *parameters, *job.extra])),
         *("-chardev", "stdio,id=console,signal=off", "-serial", "chardev:console"),
