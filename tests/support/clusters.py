@@ -29,7 +29,7 @@ from support.debugkernel import IS_DEBUG_KERNEL
 from support.person import Person
 from support.tracebacks import Tracebacks
 
-COMMAND_S = 240
+COMMAND_S = 240 * (debugkernel.SLOWNESS if IS_DEBUG_KERNEL else 1)
 CPUS = os.environ.get("TEST_CPUS", "1")
 """The CPUs of each node, unless a test asks for another number."""
 DRIVER = make_driver(parse_choice(os.environ.get("TEST_DRIVER"), None))
