@@ -42,10 +42,10 @@ def check_restarts(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterat
 def check_memory(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterator[str]:
     """A busy daemon's growth is limited too, because a leak may end with the workload."""
     for life in split_lives(samples, faults):
-        first, last = life[0], life[-1]
-        if last.kilobytes > first.kilobytes + GROWTH_KB[first.daemon]:
+        first, peak = life[0], max(one.kilobytes for one in life)
+        if peak > first.kilobytes + GROWTH_KB[first.daemon]:
             name = f"{first.daemon} of node{first.node}"
-            yield f"{name} has grown from {first.kilobytes} to {last.kilobytes} KB"
+            yield f"{name} has grown from {first.kilobytes} to {peak} KB"
 
 
 def check_idle(before: Iterable[Sample], after: Iterable[Sample]) -> Iterator[str]:

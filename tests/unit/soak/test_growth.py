@@ -18,6 +18,12 @@ def test_a_busy_daemon(kilobytes, count):
     assert len(list(growth.check_memory([sample(0), sample(60, kilobytes)], []))) == count
 
 
+def test_a_peak_counts_although_the_daemon_has_shrunk_again():
+    assert list(growth.check_memory([sample(0), sample(30, 44_000), sample(60)], [])) == [
+        "ssid of node1 has grown from 24000 to 44000 KB"
+    ]
+
+
 def test_a_pid_that_repeats_after_a_boot_is_another_process():
     samples = [sample(0), sample(1), sample(3)]
     assert growth.split_lives(samples, [Fault("crash", 1, 100, 120)]) == [samples[:2], samples[2:]]
