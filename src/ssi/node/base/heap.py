@@ -28,7 +28,7 @@ def use_one_arena() -> None:
 
 
 async def trim() -> None:
-    """Give the free pages of the heap back to the kernel, until cancelled."""
+    """Give the heap's free pages back to the kernel and write `BLOCKS`, until cancelled."""
     while True:
         # Python would not look at old objects for half an hour. The loaded modules are frozen.
         gc.collect()
