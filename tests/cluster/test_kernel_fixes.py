@@ -15,7 +15,8 @@ import pytest
 
 from ssi.host.build import cpio, native
 from ssi.host.build.patches import PATCHES
-from support.clusters import Cluster, Images, Ssi, started
+from ssi.testing import wait_until
+from support.clusters import FIND_DAEMON, Cluster, Images, Ssi, started
 from support.marks import only_with
 from support.power import crash_after
 
@@ -165,3 +166,18 @@ def test_requests_for_a_removed_node(duo: Cluster) -> None:
     assert case.stdout.readline() == b"power off node 2\n"
     duo.crash(2)
     assert case.communicate(b"\n", timeout=40)[0] == b"ok\n"
+
+
+def test_a_read_of_what_a_withdrawn_node_has_written(duo: Cluster) -> None:
+    duo.reset(1, 2)
+    console = duo.logs / "node2.console"
+    # ssid would power the node off before the read.
+    script = f'{FIND_DAEMON} kill -STOP $daemon; sh -ec "$@" >/dev/console; kill -CONT $daemon'
+    case = (CASES / "gfs2-withdrawn-demote.sh").read_text(), "sh", "/sysroot/srv"
+    words = ["ssi", "exec", "-c", str(duo.number), "--ramdisk", "2", "--", "sh", "-c", script]
+    duo.ssi.person.start([*words, "sh", *case], stdin=subprocess.DEVNULL)
+    wait_until(lambda: b"read the file" in console.read_bytes(), "GFS2 has withdrawn")
+    assert duo.run(1, "cat", "/srv/written") == "data\n"
+    wait_until(lambda: 2 not in duo.status(), "node2 is gone")
+    assert "GFS2 has withdrawn from the root file system" in duo.ssi("ls")
+    assert "ok" in console.read_text(errors="replace").splitlines()

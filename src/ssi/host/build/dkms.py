@@ -48,7 +48,8 @@ SCRIPTS = {
 
 def _list_fixes() -> list[Path]:
     own = "shm-device|sync-unlink|pinned-pages|decide-under-lock|one-device|new-journals"
-    wanted = f"/upstream/(gfs2|dlm)-|/gfs2-({own})|/dlm-plock-after-fence"
+    # gfs2-withdrawn-demote corrects code that is newer than this series.
+    wanted = f"/upstream/(gfs2|dlm)-(?!withdrawn-demote)|/gfs2-({own})|/dlm-plock-after-fence"
     fixes = [one for one in read_patches() if re.search(wanted, str(one))]
     return [*fixes, IMAGE / "kernel/machine/gfs2-fifo-one-node.patch"]
 
