@@ -8,6 +8,7 @@ import shlex
 
 import pytest
 
+from ssi.node.services.drain.service import STARTS_S
 from ssi.testing import wait_until
 from support import desktop
 from support.clusters import started
@@ -167,6 +168,18 @@ def test_a_cordoned_init_node_keeps_its_units_and_gets_no_new_one(cluster):
     cluster.run(1, "systemctl", "restart", "early", "late")
     assert find("early") == node != find("late")
     cluster.run(1, "systemctl", "stop", "early", "late")
+
+
+@pytest.mark.slow
+def test_a_drain_gives_a_unit_its_whole_time_to_start(cluster):
+    node = find_init(cluster)
+    delay = f"ExecStartPre=sh -c '! [ -e /root/slowly ] || sleep {STARTS_S + 10:.0f}'"
+    unit = f"{UNIT}{delay}\nTimeoutStartSec=600\n"
+    cluster.run(1, "tee", "/etc/systemd/system/slow.service", given=unit.encode())
+    cluster.run(1, "sh", "-ec", "systemctl start slow; touch /root/slowly")
+    assert list_blockers(cluster, node) == []
+    assert cluster.run(1, "systemctl", "is-active", "slow") == "active\n"
+    cluster.run(1, "sh", "-ec", "systemctl stop slow; rm /root/slowly")
 
 
 def test_a_cordon_outlasts_the_node_and_the_cluster(cluster):

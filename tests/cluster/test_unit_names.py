@@ -59,7 +59,8 @@ def test_rabbitmq_keeps_its_messages_through_a_drain_and_a_crash(ssi):
         duo.run(1, "sh", "-ec", "amqp-declare-queue -dqq; amqp-publish -prq -b kept")
         # An earlier release has stored no names.
         duo.run(1, "rm", "-r", "/var/lib/ssi/hostnames")
-        assert ssi.try_("drain", str(duo.number), "1", timeout_s=600).status == 0
+        drained = ssi.try_("drain", str(duo.number), "1", timeout_s=600)
+        assert drained.status == 0, drained.out
         assert "q\t1" in duo.run(1, "rabbitmqctl", "list_queues")
         duo.run(1, "cluster", "uncordon", "1")
         duo.crash(2)

@@ -90,6 +90,13 @@ def is_starting(state: State, former: Run) -> bool:
     return line is not None and line.action == "respawn" and not any(one.holds for one in runs)
 
 
+def is_activating(state: State, former: Run) -> bool:
+    """Return whether a node has begun to start again a unit that ran on the drained node."""
+    if former.kind is not Kind.UNIT or former.pending:
+        return False
+    return any(one.pending for one in state.runs.select(state.view, Kind.UNIT, former.name))
+
+
 def find_failure(state: State, former: Run) -> str:
     """Return why a service does not run on its new node, or ""."""
     slot = state.keepalive.find(former.name) if former.kind is Kind.SLOT else None

@@ -12,7 +12,7 @@ import contextlib
 import dataclasses
 import functools
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 
 from ssi.common.errors import SsiError
 from ssi.common.wire import Natural
@@ -163,10 +163,7 @@ class Drain:
         await cluster.changes.wait_within(
             UNMOUNTS_S, lambda: not cluster.state.mounts.list_leaving(cluster.state.view, node)
         )
-        await cluster.changes.wait_within(
-            STARTS_S, lambda: not any(plan.is_starting(cluster.state, run) for run in leaving)
-        )
-        self._check_wanted()
+        await self._wait_started(leaving)
         state = cluster.state
         held = plan.list_services(state, node).items()
         staying = [unsaved.get(run.name, item) for run, item in held]
@@ -179,6 +176,17 @@ class Drain:
         return [
             DrainItem(Fate.BLOCKS, one.kind, one.name, why) for one, why in reasons.items() if why
         ]
+
+    async def _wait_started(self, leaving: Collection[Run]) -> None:
+        """Wait for the services to start elsewhere. Only TimeoutStartSec= limits a unit's start."""
+        cluster = self._cluster
+        while True:
+            await cluster.changes.wait_within(
+                STARTS_S, lambda: not any(plan.is_starting(cluster.state, run) for run in leaving)
+            )
+            self._check_wanted()
+            if not any(plan.is_activating(cluster.state, run) for run in leaving):
+                return
 
     async def _ask_jobs(
         self, leaving: Mapping[Run, DrainItem], wanted: longjobs.Wanted
