@@ -26,6 +26,8 @@ talk = Console(stderr=True, highlight=False, soft_wrap=True)
 
 EVERY_S = 20.0
 """The interval between two progress lines of a long step."""
+ESTIMATE_FROM_PERCENT = 10
+"""An earlier estimate can be hours too long, because a kernel's build begins slowly."""
 
 
 def render_duration(seconds: float) -> str:
@@ -60,7 +62,10 @@ class TimedLines(Report):
         self._last = now
         left = (now - self._step_start) / done * max(0, total - done)
         percent = 100 * done // max(done, total)
-        self.note(f"  {self._name}: {percent}% done, about {render_duration(left)} left")
+        estimate = (
+            f", about {render_duration(left)} left" if percent >= ESTIMATE_FROM_PERCENT else ""
+        )
+        self.note(f"  {self._name}: {percent}% done{estimate}")
 
 
 class Bars(Report):
