@@ -411,6 +411,17 @@ async def test_a_start_has_the_whole_time_of_each_step(world, count, step):
 
 
 @simulated
+async def test_a_long_token_timeout_also_gives_a_boot_more_time(world):
+    await start(world, 1)
+    state = world.supervisor.state
+    state.token_ms = 60_000
+    adding = world.ask(Add([2]))
+    await wait_stage(world, 2, Stage.BOOTING)
+    stall(world.latest[2])
+    assert "node2 was not up after 244 s" in str(await adding)
+
+
+@simulated
 async def test_a_joiner_has_its_whole_time_to_form_a_ring(world):
     await start(world, FEW)
     adding = world.ask(Add([FEW + 1]))

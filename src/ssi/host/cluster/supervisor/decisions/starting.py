@@ -60,7 +60,9 @@ def begin(state: State, start: PendingStart, *, beside: int = 0) -> None:
     """Start the nodes that are not up. `beside` counts other nodes that boot at the same time."""
     nodes = sorted(set(start.nodes) - state.members.keys() - _find_claimed(state))
     start.size = len(state.members) + len(nodes)
-    start.timeout_s = (BOOT_S + BOOT_EACH_S * (start.size + beside)) * state.slowness
+    usual_s = (BOOT_S + BOOT_EACH_S * (start.size + beside)) * state.slowness
+    # A user raises the token timeout on a slow host, where a boot is slow too.
+    start.timeout_s = max(usual_s, 2 * totem.allow_waiting_s(state.token_ms))
     founders = 0 if state.members else len(STORAGE_NODES)
     together = founders if state.rules.has_large_ring(start.size) else len(nodes)
     start.joiners = nodes[together:]
