@@ -110,7 +110,8 @@ def test_a_node_whose_root_has_failed_ends(trio: Cluster) -> None:
     run_in_ramdisk(trio, 2, withdraw)
     wait_until(lambda: 2 not in trio.status(), "node2 is gone")
     assert "GFS2 has withdrawn from the root file system" in trio.ssi("ls")
-    trio.tracebacks.read()  # until the power is off, ssid gets EIO from the root
+    # Until the power is off, ssid gets EIO from the root.
+    assert trio.tracebacks.read_unexpected(2, "[Errno 5]") == []
     trio.run(1, "sh", "-c", "echo x >/root/goes-on; sync /root/goes-on; rm /root/goes-on")
 
 

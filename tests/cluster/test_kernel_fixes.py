@@ -180,5 +180,6 @@ def test_a_read_of_what_a_withdrawn_node_has_written(duo: Cluster) -> None:
     assert duo.run(1, "cat", "/srv/written") == "data\n"
     wait_until(lambda: 2 not in duo.status(), "node2 is gone")
     assert "GFS2 has withdrawn from the root file system" in duo.ssi("ls")
-    duo.tracebacks.read()  # until the power is off, ssid gets EIO from the root
+    # Until the power is off, ssid gets EIO from the root.
+    assert duo.tracebacks.read_unexpected(2, "[Errno 5]") == []
     assert "ok" in console.read_text(errors="replace").splitlines()

@@ -39,6 +39,14 @@ class Tracebacks:
                     found.append("\n".join(f"{path.name}: {one.text}" for one in part))
         return found
 
+    def read_unexpected(self, node: int, error: str) -> list[str]:
+        """Return what `read` returns, except for the tracebacks of `node` that contain `error`."""
+        return [
+            text
+            for text in self.read()
+            if not (text.startswith(f"node{node}.log: ") and BEGINS in text and error in text)
+        ]
+
     def close(self) -> None:
         """Close the logs."""
         for tail in self._tails.values():
