@@ -91,6 +91,8 @@ def describe(part, results):
         return f"unfinished: {len(known)} of {len(part.all_files)} files have passed on {commits}"
     skipped = sum(len(one["skipped"]) for one in known)
     passed = sum(len(one["seconds"]) for one in known) - skipped
+    if skipped and not passed:
+        return f"not tested: all {skipped} tests were skipped on {commits}"
     return f"passed on {commits}: {passed} tests" + (f", and {skipped} skipped" if skipped else "")
 
 
