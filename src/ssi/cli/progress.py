@@ -27,7 +27,7 @@ talk = Console(stderr=True, highlight=False, soft_wrap=True)
 EVERY_S = 20.0
 """The interval between two progress lines of a long step."""
 ESTIMATE_FROM_PERCENT = 10
-"""An earlier estimate can be hours too long, because a kernel's build begins slowly."""
+"""An estimate from a smaller share of the work can be hours too long on a busy host."""
 
 
 def render_duration(seconds: float) -> str:
