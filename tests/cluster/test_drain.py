@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import subprocess
 
 import pytest
 
@@ -180,6 +181,21 @@ def test_a_drain_gives_a_unit_its_whole_time_to_start(cluster):
     assert list_blockers(cluster, node) == []
     assert cluster.run(1, "systemctl", "is-active", "slow") == "active\n"
     cluster.run(1, "sh", "-ec", "systemctl stop slow; rm /root/slowly")
+
+
+def test_an_uncordon_ends_a_drain_that_waits_for_a_unit(cluster):
+    node = find_init(cluster)
+    delay = "ExecStartPre=sh -c '! [ -e /root/never ] || { rm /root/never; sleep infinity; }'"
+    unit = f"{UNIT}{delay}\nTimeoutStartSec=infinity\n"
+    cluster.run(1, "tee", "/etc/systemd/system/stuck.service", given=unit.encode())
+    cluster.run(1, "sh", "-ec", "systemctl start stuck; touch /root/never")
+    words = ["ssi", "drain", str(cluster.number), str(node)]
+    drain = cluster.ssi.person.start(words, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
+    wait_until(lambda: cluster.try_run(1, "ls", "/root/never").status, "the unit starts elsewhere")
+    cluster.run(1, "cluster", "uncordon", str(node))
+    assert b"was uncordoned during the drain" in drain.communicate(timeout=STARTS_S / 2)[1]
+    assert drain.returncode == 1
+    cluster.run(1, "systemctl", "stop", "stuck")
 
 
 def test_a_cordon_outlasts_the_node_and_the_cluster(cluster):

@@ -45,7 +45,7 @@ EMPTY_S = 60.0
 LIST_S = 2.0
 """The timeout for listing processes, which can block on their locked memory."""
 STARTS_S = 90.0
-"""How long a drain waits for services to start elsewhere; a timer's job may take hours."""
+"""How long a drain waits for the next service to start elsewhere; a timer's job may take hours."""
 UNMOUNTS_S = 30.0
 
 Report = Callable[[DrainItem], Awaitable[None]]
@@ -180,13 +180,22 @@ class Drain:
     async def _wait_started(self, leaving: Collection[Run]) -> None:
         """Wait for the services to start elsewhere. Only TimeoutStartSec= limits a unit's start."""
         cluster = self._cluster
+
+        def is_starting() -> bool:
+            self._check_wanted()
+            return any(plan.is_starting(cluster.state, run) for run in leaving)
+
+        def is_activating() -> bool:
+            self._check_wanted()
+            return any(plan.is_activating(cluster.state, run) for run in leaving)
+
         while True:
             await cluster.changes.wait_within(
-                STARTS_S, lambda: not any(plan.is_starting(cluster.state, run) for run in leaving)
+                STARTS_S, lambda: is_activating() or not is_starting()
             )
-            self._check_wanted()
-            if not any(plan.is_activating(cluster.state, run) for run in leaving):
+            if not is_activating():
                 return
+            await cluster.changes.wait_for(lambda: not is_activating())
 
     async def _ask_jobs(
         self, leaving: Mapping[Run, DrainItem], wanted: longjobs.Wanted
