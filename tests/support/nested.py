@@ -23,7 +23,9 @@ from ssi.host.qemu.cmdline import PROGRAM
 MODULES = "virtio_pci", "9pnet_virtio", "9p", "virtio_blk", "crc32c_generic", "ext4", "kvm_amd"
 CPU = "Nehalem,vendor=AuthenticAMD,+svm,+npt"
 """A CPU without XSAVE. With it, QEMU 7.2 breaks sigreturn in a nested guest that does not use
-protection keys. Debian's own kernel fails in the same way with `nopku`."""
+protection keys. Debian's own kernel fails in the same way with `nopku`.
+
+There is only one CPU. With two, QEMU 7.2 resets the host or a nested guest at random."""
 INIT = """\
 #!/busybox sh
 for module in /modules/*; do /busybox insmod $module; done
@@ -98,7 +100,7 @@ def run_with_kvm(person, argv, directory, timeout_s):
     subprocess.run(["/sbin/mkfs.ext4", "-q", "-O^metadata_csum", "-d", own, disk, "8G"], check=True)
     words = [
         *(PROGRAM, "-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot"),
-        *("-accel", "tcg", "-cpu", CPU, "-smp", "2", "-m", "3G"),
+        *("-accel", "tcg", "-cpu", CPU, "-m", "3G"),
         *("-kernel", next(files.rglob("boot/vmlinuz-*")), "-initrd", ramdisk),
         *("-append", "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check"),
         *("-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"),
