@@ -9,7 +9,7 @@ from support.nested import run_with_kvm
 
 pytestmark = only_with("qemu")
 
-LIMIT_S = 1500
+LIMIT_S = 3000
 SCRIPT = r"""
 trap 'test $? = 0 || tail -n 30 ~/state/ssi/*/log/* ~/state/ssi/failed-boot/*' EXIT
 # The emulated host is many times slower than the driver expects of a host with KVM.
