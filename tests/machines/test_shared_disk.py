@@ -181,7 +181,9 @@ def test_an_invitation_ends(machines):
 @pytest.mark.slow
 def test_a_machine_boots_over_the_network(machines):
     alpha, _, gamma = machines
-    with alpha.start("ssi-addnode --pxe 52:54:00:00:01:03 --outside 52:54:00:00:00:03") as inviter:
+    cards = "--pxe 52:54:00:00:01:03 --outside 52:54:00:00:00:03"
+    # Between emulated machines on a busy host, TFTP alone takes over 7 minutes.
+    with alpha.start(f"ssi-addnode {cards} --minutes 30") as inviter:
         assert "Boot the new machine" in inviter.stdout.readline()
         gamma.switch_on("-boot", "n")
         assert inviter.communicate()[0] == "node3 is up\n"
