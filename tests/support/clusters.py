@@ -29,7 +29,6 @@ from support.debugkernel import IS_DEBUG_KERNEL
 from support.person import Person
 from support.tracebacks import Tracebacks
 
-COMMAND_S = 240 * (debugkernel.SLOWNESS if IS_DEBUG_KERNEL else 1)
 CPUS = os.environ.get("TEST_CPUS", "1")
 """The CPUs of each node, unless a test asks for another number."""
 DRIVER = make_driver(parse_choice(os.environ.get("TEST_DRIVER"), None))
@@ -38,6 +37,7 @@ DISK, CONSOLE = {"uml": ("ubd", "tty0"), "qemu": ("vd", "ttyS0")}[DRIVER.name]
 """The names in a node's /dev: of a disk without its letter, and of the console."""
 SLOWNESS = DRIVER.features.slowness * (debugkernel.SLOWNESS if IS_DEBUG_KERNEL else 1)
 """About how many times slower the nodes are than those of UML."""
+COMMAND_S = 240 * SLOWNESS
 
 
 @dataclasses.dataclass(frozen=True)
