@@ -20,7 +20,16 @@ from ssi.host.build.plan import ensure
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import DRIVER, Cluster, Images, Ssi, make_home, share_images, started
+from support.clusters import (
+    DRIVER,
+    SLOWNESS,
+    Cluster,
+    Images,
+    Ssi,
+    make_home,
+    share_images,
+    started,
+)
 from support.debugkernel import IS_DEBUG_KERNEL, make_debug_kernel
 from support.person import Person, normal_user
 from support.pool import Pool, uses_pool
@@ -32,6 +41,13 @@ HAS_FAILED = pytest.StashKey[bool]()
 POOLED = pytest.StashKey[set[Path]]()
 
 
+def extend_time_limit(item: pytest.Item) -> None:
+    """Give a test on slow nodes more time, by the same factor as each of its commands."""
+    mark = item.get_closest_marker("timeout")
+    limit_s = mark.args[0] if mark else float(item.config.getini("timeout"))
+    item.add_marker(pytest.mark.timeout(limit_s * SLOWNESS), append=False)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config, items) -> Generator[None]:
     """The files on the pool's cluster come last, so that each worker boots that cluster once."""
@@ -40,6 +56,8 @@ def pytest_collection_modifyitems(config, items) -> Generator[None]:
     for item in items:
         if item.path.parent == Path(__file__).parent:
             files[item.path].append(item)
+            if SLOWNESS > 1:
+                extend_time_limit(item)
     config.stash[POOLED] = {path for path, tests in files.items() if uses_pool(tests)}
     items.sort(key=lambda item: item.path in config.stash[POOLED])
 

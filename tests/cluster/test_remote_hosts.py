@@ -16,7 +16,16 @@ import pytest
 
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import DISK, DRIVER, Ssi, answers, kill_daemon, run_in_ramdisk, started
+from support.clusters import (
+    DISK,
+    DRIVER,
+    SLOWNESS,
+    Ssi,
+    answers,
+    kill_daemon,
+    run_in_ramdisk,
+    started,
+)
 from support.hosts import remote_hosts
 from support.person import Person
 
@@ -91,7 +100,7 @@ def list_exports(cluster, node):
 
 
 def wait_for_nodes(cluster, *nodes):
-    wait_until(lambda: cluster.sees_all(*nodes), f"only {nodes} are left", timeout=120)
+    wait_until(lambda: cluster.sees_all(*nodes), f"only {nodes} are left", timeout=120 * SLOWNESS)
 
 
 def wait_until_empty(host):
@@ -352,7 +361,7 @@ def test_far_nodes_use_a_mirror_and_reboot(ssi):
                 "pid"
             ] != before
 
-        wait_until(is_back, "all nodes are back", timeout=240)
+        wait_until(is_back, "all nodes are back", timeout=240 * SLOWNESS)
         start_appending(cluster, 3, "/root/mirrored")
         cluster.crash(1)
         wait_for_growth(cluster, 2, "/root/mirrored")
@@ -372,4 +381,4 @@ def test_ten_hosts(ssi, person):
         for host in hosts[3:]:
             host.boot()
         cluster.boot(*range(6, 13))
-        assert ssi.json("stop", str(cluster.number), "-t", "200")["killed"] == []
+        assert ssi.json("stop", str(cluster.number), "-t", str(200 * SLOWNESS))["killed"] == []
