@@ -25,7 +25,7 @@ CPU = "Nehalem,vendor=AuthenticAMD,+svm,+npt"
 """A CPU without XSAVE. With it, QEMU 7.2 breaks sigreturn in a nested guest that does not use
 protection keys. Debian's own kernel fails in the same way with `nopku`.
 
-There is only one CPU. With two, QEMU 7.2 resets the host or a nested guest at random."""
+There is only one CPU. With two, the host or a nested guest ends silently under QEMU 7.2."""
 INIT = """\
 #!/busybox sh
 for module in /modules/*; do /busybox insmod $module; done
