@@ -41,6 +41,9 @@ from ssi.host.paths import IS_PACKAGE
 from ssi.host.remote.placement import parse_hosts, place_nodes
 from ssi.host.volume import Volume, check_volumes, parse_volume
 
+EMULATED_PER_CPU = 4
+"""The emulated nodes that one CPU of the host can run. Even an idle one uses a tenth of a CPU."""
+
 
 class StartPlan(Value):
     """The size of a cluster, and the work that precedes its start. Nothing is built yet."""
@@ -107,6 +110,12 @@ def _check_cpus(plan: StartPlan, reporter: Reporter) -> None:
     if cpus > (there := len(os.sched_getaffinity(0))):
         reporter.tell(
             f"each node gets {cpus} CPUs, but this host has only {there}; the nodes will be slow"
+        )
+    local, most = plan.nodes - len(plan.hosts), EMULATED_PER_CPU * there
+    if plan.driver.features.slowness > 1 and local > most:
+        reporter.tell(
+            f"this host has enough CPUs for about {most} emulated nodes; with {local}, commands "
+            "may time out even in an idle cluster"
         )
 
 
