@@ -369,16 +369,19 @@ def test_far_nodes_use_a_mirror_and_reboot(ssi):
 
 
 @pytest.mark.slow
-def test_ten_hosts(ssi, person):
-    names = ",".join("abcdefghij")
-    with remote_hosts(person, 10) as hosts, started(ssi, 12, "--hosts", names) as cluster:
-        assert len(set(list_hosts(cluster).values())) == 11
-        cluster.run(12, "onall", "sh", "-c", "hostname >>/root/all; sync /root/all")
-        for host in hosts[3:]:
+def test_most_of_many_hosts_die(ssi, person):
+    # All hosts share this machine's CPUs, and two of those cannot run twelve emulated nodes.
+    count, survivors = (10, 3) if DRIVER.features.slowness == 1 else (5, 1)
+    names, last = ",".join("abcdefghij"[:count]), count + 2
+    with remote_hosts(person, count) as hosts, started(ssi, last, "--hosts", names) as cluster:
+        assert len(set(list_hosts(cluster).values())) == count + 1
+        cluster.run(last, "onall", "sh", "-c", "hostname >>/root/all; sync /root/all")
+        for host in hosts[survivors:]:
             host.kill()
-        wait_for_nodes(cluster, 1, 2, 3, 4, 5)
-        assert len(set(cluster.run(5, "cat", "/root/all").split())) == 12
-        for host in hosts[3:]:
+        last_alive = survivors + 2  # nodes 1 and 2 run on the main host
+        wait_for_nodes(cluster, *range(1, last_alive + 1))
+        assert len(set(cluster.run(last_alive, "cat", "/root/all").split())) == last
+        for host in hosts[survivors:]:
             host.boot()
-        cluster.boot(*range(6, 13))
+        cluster.boot(*range(last_alive + 1, last + 1))
         assert ssi.json("stop", str(cluster.number), "-t", str(200 * SLOWNESS))["killed"] == []
