@@ -22,6 +22,7 @@ from ssi.host.paths import TOP
 from ssi.testing import wait_until
 from support.clusters import (
     DRIVER,
+    SAVED_LOGS,
     SLOWNESS,
     Cluster,
     Images,
@@ -89,6 +90,9 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         kept = TOP / "build/test-logs" / f"{item.name}-{report.when}"
         for logs in (*person.home.glob("state/ssi/*/log"), *person.home.glob("*/state/ssi/*/log")):
             shutil.copytree(logs, kept / logs.parent.name, dirs_exist_ok=True)
+        for saved in (*person.home.glob(SAVED_LOGS), *person.home.glob(f"*/{SAVED_LOGS}")):
+            shutil.copytree(saved, kept, dirs_exist_ok=True)
+            shutil.rmtree(saved)
         if (failed := person.home / "state/ssi/failed-boot").exists():
             shutil.copytree(failed, kept / "failed-boot", dirs_exist_ok=True)
         # A test that has timed out is interrupted again and again.

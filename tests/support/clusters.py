@@ -8,6 +8,7 @@ import dataclasses
 import io
 import json
 import os
+import shutil
 import stat
 import subprocess
 from collections.abc import Iterator
@@ -38,6 +39,8 @@ DISK, CONSOLE = {"uml": ("ubd", "tty0"), "qemu": ("vd", "ttyS0")}[DRIVER.name]
 SLOWNESS = DRIVER.features.slowness * (debugkernel.SLOWNESS if IS_DEBUG_KERNEL else 1)
 """About how many times slower the nodes are than those of UML."""
 COMMAND_S = 240 * SLOWNESS
+SAVED_LOGS = "saved-logs"
+"""A directory in the person's home, for the logs of clusters that an exception has ended."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -279,6 +282,13 @@ class Cluster(testing.Cluster):
         )
 
 
+def _save_logs(cluster: Cluster) -> None:
+    """Copy the logs, because the cluster is deleted before pytest reports the failure."""
+    with contextlib.suppress(OSError):  # the test may have deleted the cluster
+        saved = cluster.ssi.person.home / SAVED_LOGS / str(cluster.number)
+        shutil.copytree(cluster.logs, saved, dirs_exist_ok=True)
+
+
 @contextlib.contextmanager
 def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
     """Run a cluster of its own; afterwards nothing of it is left."""
@@ -288,9 +298,13 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
     with Cluster(ssi, 0, count, options) as cluster:
         # The errors of its daemons: a test that provokes some reads them.
         with contextlib.closing(Tracebacks(cluster.logs)) as cluster.tracebacks:
-            yield cluster
-            logged = cluster.tracebacks.read()
-        assert not logged, "\n".join(logged)
+            try:
+                yield cluster
+                logged = cluster.tracebacks.read()
+                assert not logged, "\n".join(logged)
+            except BaseException:
+                _save_logs(cluster)
+                raise
 
 
 FIND_DAEMON = """\
