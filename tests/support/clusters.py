@@ -295,16 +295,18 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
     options = ["--cpus", CPUS, *ssi.images.options, *words]
     if IS_DEBUG_KERNEL:
         options += debugkernel.OPTIONS
-    with Cluster(ssi, 0, count, options) as cluster:
+    with (
+        Cluster(ssi, 0, count, options) as cluster,
         # The errors of its daemons: a test that provokes some reads them.
-        with contextlib.closing(Tracebacks(cluster.logs)) as cluster.tracebacks:
-            try:
-                yield cluster
-                logged = cluster.tracebacks.read()
-                assert not logged, "\n".join(logged)
-            except BaseException:
-                _save_logs(cluster)
-                raise
+        contextlib.closing(Tracebacks(cluster.logs)) as cluster.tracebacks,
+    ):
+        try:
+            yield cluster
+            logged = cluster.tracebacks.read()
+            assert not logged, "\n".join(logged)
+        except BaseException:
+            _save_logs(cluster)
+            raise
 
 
 FIND_DAEMON = """\
