@@ -28,6 +28,7 @@ from support.clusters import (
     Images,
     Ssi,
     make_home,
+    save_logs,
     share_images,
     started,
 )
@@ -57,7 +58,7 @@ def pytest_collection_modifyitems(config, items) -> Generator[None]:
     for item in items:
         if item.path.parent == Path(__file__).parent:
             files[item.path].append(item)
-            if SLOWNESS > 1:
+            if SLOWNESS > 1 and config.getoption("timeout") is None:
                 extend_time_limit(item)
     config.stash[POOLED] = {path for path, tests in files.items() if uses_pool(tests)}
     items.sort(key=lambda item: item.path in config.stash[POOLED])
@@ -86,13 +87,15 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         module.stash[HAS_FAILED] = report.when == "setup"
         item.stash[HAS_FAILED] = not is_repeated
     person = getattr(item, "funcargs", {}).get("person")
-    if report.failed and isinstance(person, Person):
+    if not isinstance(person, Person):
+        return report
+    saved_logs = [*person.home.glob(SAVED_LOGS), *person.home.glob(f"*/{SAVED_LOGS}")]
+    if report.failed:
         kept = TOP / "build/test-logs" / f"{item.name}-{report.when}"
         for logs in (*person.home.glob("state/ssi/*/log"), *person.home.glob("*/state/ssi/*/log")):
             shutil.copytree(logs, kept / logs.parent.name, dirs_exist_ok=True)
-        for saved in (*person.home.glob(SAVED_LOGS), *person.home.glob(f"*/{SAVED_LOGS}")):
+        for saved in saved_logs:
             shutil.copytree(saved, kept, dirs_exist_ok=True)
-            shutil.rmtree(saved)
         if (failed := person.home / "state/ssi/failed-boot").exists():
             shutil.copytree(failed, kept / "failed-boot", dirs_exist_ok=True)
         # A test that has timed out is interrupted again and again.
@@ -101,6 +104,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         kept.mkdir(parents=True, exist_ok=True)
         (kept / "failure").write_text(report.longreprtext)
         report.sections.append(("logs", f"kept in {kept}"))
+    for saved in saved_logs:  # a test that has passed may have expected the exception
+        shutil.rmtree(saved)
     return report
 
 
@@ -125,7 +130,9 @@ def person() -> Iterator[Person]:
     with tempfile.TemporaryDirectory(prefix="ssi-", ignore_cleanup_errors=True) as directory:
         Path(directory).chmod(0o755)
         with normal_user(Path(directory) / "home") as person:
+            Cluster.on_failure.append(save_logs)
             yield person
+            Cluster.on_failure.remove(save_logs)
             left = person.wait_alone()
             assert not left, f"left behind: {left}"
 

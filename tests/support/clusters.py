@@ -282,9 +282,9 @@ class Cluster(testing.Cluster):
         )
 
 
-def _save_logs(cluster: Cluster) -> None:
+def save_logs(cluster: testing.Cluster) -> None:
     """Copy the logs, because the cluster is deleted before pytest reports the failure."""
-    with contextlib.suppress(OSError):  # the test may have deleted the cluster
+    if isinstance(cluster, Cluster) and cluster.logs.exists():  # a test may delete its cluster
         saved = cluster.ssi.person.home / SAVED_LOGS / str(cluster.number)
         shutil.copytree(cluster.logs, saved, dirs_exist_ok=True)
 
@@ -300,13 +300,9 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
         # The errors of its daemons: a test that provokes some reads them.
         contextlib.closing(Tracebacks(cluster.logs)) as cluster.tracebacks,
     ):
-        try:
-            yield cluster
-            logged = cluster.tracebacks.read()
-            assert not logged, "\n".join(logged)
-        except BaseException:
-            _save_logs(cluster)
-            raise
+        yield cluster
+        logged = cluster.tracebacks.read()
+        assert not logged, "\n".join(logged)
 
 
 FIND_DAEMON = """\
