@@ -41,7 +41,7 @@ from ssi.host.paths import IS_PACKAGE
 from ssi.host.remote.placement import parse_hosts, place_nodes
 from ssi.host.volume import Volume, check_volumes, parse_volume
 
-EMULATED_PER_CPU = 4
+EMULATED_PER_CPU = 3
 """The emulated nodes that one CPU of the host can run. Even an idle one uses a tenth of a CPU."""
 
 

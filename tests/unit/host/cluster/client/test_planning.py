@@ -18,11 +18,11 @@ EMULATED = {"driver": "qemu", "accel": "tcg"}
     ("options", "warning"),
     [
         (
-            {"nodes": "9", **EMULATED},
-            "this host has enough CPUs for about 8 emulated nodes; with 9",
+            {"nodes": "7", **EMULATED},
+            "this host has enough CPUs for about 6 emulated nodes; with 7",
         ),
-        ({"nodes": "8", **EMULATED}, ""),
-        ({"nodes": "12", "hosts": "a,b", **EMULATED}, ""),
+        ({"nodes": "6", **EMULATED}, ""),
+        ({"nodes": "9", "hosts": "a,b", **EMULATED}, ""),
         ({"nodes": "12"}, ""),
         (
             {"cpus": "3"},
