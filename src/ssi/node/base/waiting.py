@@ -4,8 +4,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar
 
 from ssi.node.base.threads import Threads
@@ -19,6 +20,18 @@ LONGEST_STEP_S = 1.0
 def lengthen(step_s: float) -> float:
     """Return the next, longer pause, so that many nodes' polls do not starve the awaited work."""
     return max(step_s, min(1.1 * step_s, LONGEST_STEP_S))
+
+
+@contextlib.asynccontextmanager
+async def time_limit(timeout_s: float, problem: str) -> AsyncIterator[None]:
+    """Like `asyncio.timeout`, whose TimeoutError has no message that could be shown to a user."""
+    try:
+        async with asyncio.timeout(timeout_s) as limit:
+            yield
+    except TimeoutError as error:
+        if not limit.expired():
+            raise
+        raise TimeoutError(f"{problem} within {timeout_s:g} s") from error
 
 
 async def wait_until(true: Callable[[], bool], *, timeout_s: float, step_s: float = STEP_S) -> bool:

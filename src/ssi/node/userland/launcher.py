@@ -34,7 +34,7 @@ from ssi.node.base.processes import is_ending, reap, start_process
 from ssi.node.base.settings import ANY_VERSION, Settings
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.usage import Usage, parse_usage
-from ssi.node.base.waiting import wait_until
+from ssi.node.base.waiting import time_limit, wait_until
 from ssi.node.userland.root import SYSROOT, USERLAND
 
 logger = logging.getLogger(__name__)
@@ -415,7 +415,7 @@ class Launcher:
         """
         packet, strings = _pack_start("", program, numbers, _Flag.IN_PLACE)
         self._send_start(packet, strings, fds)
-        async with asyncio.timeout(CONNECT_S):
+        async with time_limit(CONNECT_S, "the launcher did not start the program"):
             await self.wait_gone()
 
     async def wait(self, key: str) -> int:

@@ -19,12 +19,15 @@ from typing import Annotated
 from ssi.common.wire import Record
 from ssi.node.base.accepting import accept
 from ssi.node.base.smallfiles import on_failure
+from ssi.node.base.waiting import time_limit
 from ssi.node.cluster.ics.connection import set_options
 from ssi.node.cluster.ics.endpoints import Endpoints
 
 logger = logging.getLogger(__name__)
 
-CONNECT_S = 10.0
+CONNECT_S = 60.0
+"""Long enough for an overloaded ssid. The ICS call that the connection belongs to reports a lost
+node earlier."""
 TOKEN = 32
 BACKLOG = 16
 UNDERWAY = 64 * 1024 * 1024
@@ -59,7 +62,7 @@ class Landing:
 
     async def accept(self) -> socket.socket:
         """Return the connection; raises TimeoutError, OSError."""
-        async with asyncio.timeout(CONNECT_S):
+        async with time_limit(CONNECT_S, f"node{self._other} did not connect"):
             while True:
                 come, (address, port) = await accept(self._listener)
                 known = address == self._endpoints.address(self._other)
@@ -94,7 +97,7 @@ async def connect(
 
     Raises OSError, TimeoutError.
     """
-    async with asyncio.timeout(CONNECT_S):
+    async with time_limit(CONNECT_S, f"node{other} did not accept a connection"):
         connection = await (endpoints or Endpoints()).connect(own, other, landing.port)
         with on_failure(connection.close):
             set_options(connection)

@@ -23,6 +23,7 @@ from ssi.common.errors import Busy, ProtocolError
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Caller, Pid, read_caller
 from ssi.node.base.smallfiles import read_bytes, write_bytes
+from ssi.node.base.waiting import time_limit, unless_failed
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Request, Stream
 from ssi.node.cluster.ics.server import Call
@@ -213,7 +214,7 @@ class Saves:
         capacity.check_images(first.pages)
         with landing.Landing(self._locator.node, node) as place:
             await stream.send(place.describe())
-            connection = await place.accept()
+            connection = await unless_failed(stream.answer(), place.accept())
         with connection:
             await transfer.alone(connection, transfer.receive_all, directory)
 
@@ -254,7 +255,7 @@ class Saves:
                 write_bytes(dump.directory / _ABOUT, wire.encode(about))
                 await transfer.alone(connection, transfer.send_images, dump.directory)
                 # Wait until the file is written.
-                async with asyncio.timeout(ANSWER_S):
+                async with time_limit(ANSWER_S, "it did not write the file"):
                     end = await call.receive(FileWritten)
                 if end and end.kill:
                     dump.decide(PluginAnswer(Verdict.KILL))

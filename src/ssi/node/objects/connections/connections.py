@@ -35,7 +35,7 @@ from ssi.common.nodes import NodeNumber
 from ssi.node.base import features
 from ssi.node.base.settings import Settings
 from ssi.node.base.tasks import Tasks
-from ssi.node.base.waiting import wait_until
+from ssi.node.base.waiting import time_limit, wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -422,7 +422,7 @@ class Connections:
     async def _find_director(self) -> int:
         """Return the node that receives the cluster addresses' packets; raises TimeoutError."""
         cluster = self._cluster
-        async with asyncio.timeout(TAKES_OVER_S):
+        async with time_limit(TAKES_OVER_S, "no node took over the cluster addresses"):
             await cluster.changes.wait_for(lambda: cluster.state.view.init_node is not None)
         return cluster.state.view.init_node or self._node
 

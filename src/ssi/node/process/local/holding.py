@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Collection
 
 from ssi.node.base.libc import syscall
 from ssi.node.base.threads import Threads
+from ssi.node.base.waiting import time_limit
 
 _SYS_PTRACE = 101  # x86-64
 _PTRACE_DETACH = 17
@@ -36,7 +37,7 @@ async def holding(pids: Collection[int]) -> AsyncIterator[None]:
     thread = Threads(1, "holding")
     stopped: dict[int, int] = {}
     try:
-        async with asyncio.timeout(TIMEOUT_S):
+        async with time_limit(TIMEOUT_S, "the processes did not stop"):
             await asyncio.get_running_loop().run_in_executor(thread, _hold, pids, stopped)
         yield
     finally:

@@ -310,6 +310,13 @@ def test_only_who_has_the_token_lands() -> None:
     play(run())
 
 
+def test_the_error_names_a_node_that_does_not_connect(monkeypatch) -> None:
+    monkeypatch.setattr(landing, "CONNECT_S", 0.01)
+    expected = pytest.raises(TimeoutError, match=r"^node1 did not connect within 0\.01 s$")
+    with Landing(2, 1, PLACES) as place, expected:
+        play(place.accept())
+
+
 def test_work_that_blocks_is_cut_off(tmp_path: Path) -> None:
     async def run() -> None:
         ours, theirs = socket.socketpair()
