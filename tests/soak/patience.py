@@ -8,8 +8,10 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from support.clusters import DRIVER
+
 PATIENCE_S = 120
-"""The seconds of an idle host after which a wait is a hang."""
+"""The seconds of an idle host after which a wait is a hang, unless the nodes are emulated."""
 LOOK_S = 1.0
 LEAST_SHARE = 0.1
 FOR_EVER_S = PATIENCE_S / LEAST_SHARE
@@ -35,7 +37,7 @@ def wait_for_none(missing: Callable[[], Iterable[str]], what: str) -> None:
     """Wait until `missing` yields nothing; what it yields at the patience's end is a violation."""
     waited_s, before = 0.0, time.monotonic()
     while found := list(missing()):
-        if waited_s > PATIENCE_S:
+        if waited_s > PATIENCE_S * DRIVER.features.slowness:
             raise Violation(*(f"waited in vain until {what}: {one}" for one in found))
         time.sleep(LOOK_S)
         now, load = time.monotonic(), float(Path("/proc/loadavg").read_text().split()[0])

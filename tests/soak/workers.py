@@ -18,7 +18,7 @@ from soak.journal import Journal
 from soak.node import network
 from soak.node.places import LOG, PORT, RUNTIMES, SHARED, STOP, STOPPED, USER
 from soak.node.worker import Worker
-from support.clusters import SLOWNESS, Cluster
+from support.clusters import DRIVER, SLOWNESS, Cluster
 from support.runtimes import install_runtime
 
 INSTALL = f"""\
@@ -67,6 +67,7 @@ class NodeWorkers:
             (
                 f"mkdir -m 777 {LOG.parent}; cd {SHARED}; setpriv --reuid {USER} --regid {USER} "
                 f"--clear-groups env SOAK_NODES={len(NODES)} SOAK_SLOWNESS={SLOWNESS} "
+                f"SOAK_EMULATED={DRIVER.features.slowness > 1:d} "
                 f"python3 -m soak.node.main {node} {name} {seed}"
             ),
         ).strip()

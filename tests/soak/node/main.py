@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from soak.history import FAILED, NODES, WORKING, Operation
 from soak.node import channels, commands, counters, moves, network
 from soak.node.places import LOG, STOP, STOPPED
-from soak.node.worker import SLOWNESS, Worker, call
+from soak.node.worker import IS_EMULATED, SLOWNESS, Worker, call
 
 Action = Callable[[Worker], Sequence[object] | None]
 
@@ -46,7 +46,15 @@ WORKLOADS: dict[str, tuple[Action, float]] = {
 }
 """Each workload's operation, and the mean seconds between two operations on one of three nodes."""
 
+WITH_CRIU = ("tree", "move", "runtime", "level", "checkpoint")
+"""Emulation slows these workloads down far more than the others, so each then runs on one node."""
+
 PR_SET_PDEATHSIG = 1
+
+
+def _list_workloads(node: int) -> list[str]:
+    owners = dict(zip(WITH_CRIU, itertools.cycle(WORKING))) if IS_EMULATED else {}
+    return [workload for workload in WORKLOADS if owners.get(workload, node) == node]
 
 
 def _log(operation: Operation) -> None:
@@ -76,7 +84,7 @@ def _work(worker: Worker, receivers: dict[str, Action]) -> None:
 
 def _keep_running(node: int, name: str, seed: str, receivers: dict[str, Action]) -> None:
     running: dict[int, str] = {}
-    starts = {workload: itertools.count() for workload in (*receivers, *WORKLOADS)}
+    starts = {workload: itertools.count() for workload in (*receivers, *_list_workloads(node))}
 
     def start(workload: str) -> None:
         worker = Worker(workload, name, node, (seed, next(starts[workload])), _log)

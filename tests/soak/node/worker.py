@@ -19,6 +19,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 SLOWNESS = int(os.environ.get("SOAK_SLOWNESS", "1"))
 """The factor by which all pauses grow and all computations shrink, so that slow nodes keep up."""
+IS_EMULATED = os.environ.get("SOAK_EMULATED") == "1"
 
 LIMITS = re.compile(
     "there is no process|is already being migrated"
