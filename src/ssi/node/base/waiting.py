@@ -25,8 +25,9 @@ def lengthen(step_s: float) -> float:
 @contextlib.asynccontextmanager
 async def time_limit(timeout_s: float, problem: str) -> AsyncIterator[None]:
     """Like `asyncio.timeout`, whose TimeoutError has no message that could be shown to a user."""
+    limit = asyncio.timeout(timeout_s)
     try:
-        async with asyncio.timeout(timeout_s) as limit:
+        async with limit:
             yield
     except TimeoutError as error:
         if not limit.expired():
