@@ -33,8 +33,11 @@ def count_fairly(passed_s: float, load: float, cpus: int) -> float:
     return min(passed_s, 2 * LOOK_S) * max(LEAST_SHARE, cpus / max(load, cpus))
 
 
-def wait_for_none(missing: Callable[[], Iterable[str]], what: str) -> None:
-    """Wait until `missing` yields nothing; what it yields at the patience's end is a violation."""
+def wait_for_none(missing: Callable[[], Iterable[str]], what: str) -> float:
+    """Wait until `missing` yields nothing; return the seconds that were counted.
+
+    What it yields at the patience's end is a violation.
+    """
     waited_s, before = 0.0, time.monotonic()
     while found := list(missing()):
         if waited_s > PATIENCE_S * DRIVER.features.slowness:
@@ -43,3 +46,4 @@ def wait_for_none(missing: Callable[[], Iterable[str]], what: str) -> None:
         now, load = time.monotonic(), float(Path("/proc/loadavg").read_text().split()[0])
         waited_s += count_fairly(now - before, load, os.cpu_count() or 1)
         before = now
+    return waited_s

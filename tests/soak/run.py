@@ -15,7 +15,7 @@ from soak.history import NODES, WORKING, Sample, steady_time
 from soak.journal import Journal
 from soak.node.main import WORKLOADS
 from soak.node.places import END, USER
-from soak.patience import Violation, require, wait_for_none
+from soak.patience import PATIENCE_S, Violation, require, wait_for_none
 from soak.plan import Step, plan_rounds, spared_node
 from support.clusters import Cluster
 from support.hosts import Host
@@ -92,7 +92,8 @@ class Run:
             self._judged = len(operations)
             return missing()
 
-        wait_for_none(look, what)
+        if (waited_s := wait_for_none(look, what)) > PATIENCE_S / 4:
+            self._journal.say(f"waited {waited_s:.0f} s until {what}")
 
     def _require_nodes(self, nodes: Iterable[int]) -> None:
         if lost := set(nodes) - set(self._cluster.status()):

@@ -46,8 +46,11 @@ WORKLOADS: dict[str, tuple[Action, float]] = {
 }
 """Each workload's operation, and the mean seconds between two operations on one of three nodes."""
 
+FIRST_PAUSE_S = 50
+"""The longest pause before a worker's first operation, for which the start of a run waits."""
+
 WITH_CRIU = ("tree", "move", "runtime", "level", "checkpoint")
-"""Emulation slows these workloads down far more than the others, so each then runs on one node."""
+"""The workloads that can run CRIU, which is so slow on emulated CPUs that each gets one worker."""
 
 PR_SET_PDEATHSIG = 1
 
@@ -77,9 +80,9 @@ def _work(worker: Worker, receivers: dict[str, Action]) -> None:
         return
     action, pause_s = WORKLOADS[worker.workload]
     pause_s *= SLOWNESS * len(NODES) / len(WORKING)  # each further node makes an operation dearer
-    shortest = 0.0
-    while _rest(pause_s * worker.random.uniform(shortest, shortest + 1)) and worker.perform(action):
-        shortest = 0.5
+    next_s = min(pause_s, FIRST_PAUSE_S) * worker.random.random()
+    while _rest(next_s) and worker.perform(action):
+        next_s = pause_s * worker.random.uniform(0.5, 1.5)
 
 
 def _keep_running(node: int, name: str, seed: str, receivers: dict[str, Action]) -> None:
