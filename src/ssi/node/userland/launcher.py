@@ -415,7 +415,7 @@ class Launcher:
         """
         packet, strings = _pack_start("", program, numbers, _Flag.IN_PLACE)
         self._send_start(packet, strings, fds)
-        async with time_limit(CONNECT_S, "the launcher did not start the program"):
+        async with time_limit(CONNECT_S, "the parent proxy did not execute the program"):
             await self.wait_gone()
 
     async def wait(self, key: str) -> int:
