@@ -15,7 +15,7 @@ import pytest
 from simulation.outcomes import DEATHS, ENDS, HOME, MOVES, POINTS, SOURCE, STAYS, TARGET, WAYS
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk
+from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk, set_fault
 from support.deaths import crash_at, die_at
 from support.marks import in_soak, slowly
 
@@ -243,6 +243,25 @@ class Counter:
     def check_ended(self, status: int) -> None:
         """Check that the counter's parent sees the given end."""
         wait_until(lambda: self._read(".status") == f"{status}\n", f"{self.pid} has ended")
+
+
+RESUME_LATE = """\
+cd /run/ssi/public; rm -f fault.reached
+(until [ -e fault.reached ]; do sleep 0.05; done
+sleep 15; echo >fault.reached) </dev/null >/dev/null 2>&1 &
+"""
+
+
+@pytest.mark.slow
+def test_the_target_waits_for_a_source_that_connects_late(trio: Cluster) -> None:
+    counter = Counter(trio, 3)
+    assert run_in_ramdisk(trio, 1, RESUME_LATE).status == 0
+    set_fault(trio, 1, "departure-connecting wait")
+    trio.run(3, "migrate", "2", counter.pid)
+    assert run_in_ramdisk(trio, 1, "test -s /run/ssi/public/fault.reached").status == 0
+    assert counter.check() == 2
+    trio.run(3, "kill", "-9", counter.pid)
+    check_settled(trio)
 
 
 OFTEN = {("away", "departure-ready", SOURCE)}

@@ -26,8 +26,8 @@ from ssi.node.cluster.ics.endpoints import Endpoints
 logger = logging.getLogger(__name__)
 
 CONNECT_S = 60.0
-"""Long enough for an overloaded ssid. The ICS call that the connection belongs to reports a lost
-node earlier."""
+"""An overloaded ssid can be more than 10 s late. The ICS call that the connection belongs to
+reports a lost node earlier."""
 TOKEN = 32
 BACKLOG = 16
 UNDERWAY = 64 * 1024 * 1024

@@ -334,6 +334,7 @@ class Departures:
                 await stream.answer()
                 raise CannotMove(f"node{departure.target} does not expect the process")
             departure.takes_place = expected.takes_place
+            self._kernel.hit("departure-connecting")
             connecting = self._criu.connect(self._locator.node, departure.target, expected.landing)
             try:
                 # A lost target does not refuse the connection; only the call learns of the loss.
