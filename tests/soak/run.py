@@ -25,7 +25,7 @@ from support.hosts import Host
 class Settings:
     seed: int
     minutes: float
-    """The time after which no further round begins."""
+    """The time under load after which no further round begins."""
     disks: int
     hosts: int = 1
     """With the supervisor's own host."""
@@ -43,13 +43,14 @@ class Run:
 
     def perform(self) -> None:
         """Carry out the run; raises Violation."""
-        seed, end = self._settings.seed, time.monotonic() + 60 * self._settings.minutes
+        seed = self._settings.seed
         for node in NODES:
             self._journal.begin_fault("boot", node)
         self._measure()
         idle = list(self._journal.samples)
         with workers.services(self._cluster, self._settings.runtimes) as port:
             with workers.host_client(self._journal, port, seed):
+                end = time.monotonic() + 60 * self._settings.minutes
                 self._recover()
                 self._wait(self._find_untried, "each workload has succeeded")
                 if hosts := self._cluster.hosts:
