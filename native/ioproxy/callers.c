@@ -53,13 +53,10 @@ static bool is_ordinary_user(const struct frame_caller *caller)
 }
 
 /* The real and saved user IDs stay root's, so the user cannot signal the process that acts for the user. */
-bool become(const struct given *given)
+static bool set_credentials(const struct given *given)
 {
 	const struct frame_caller *caller = &given->caller;
 
-	acts_for_caller = true;
-	if (is_like_proxy(caller))
-		return true;
 	if (setgroups(caller->groups, given->groups) || setresgid((gid_t)-1, caller->gid, (gid_t)-1) ||
 	    setresuid((uid_t)-1, caller->uid, (uid_t)-1))
 		return false;
@@ -72,6 +69,17 @@ bool become(const struct given *given)
 	return use_capabilities(caller->capabilities);
 }
 
+bool become(const struct given *given)
+{
+	acts_for_caller = true;
+	if (is_like_proxy(&given->caller))
+		return true;
+	if (!set_credentials(given))
+		return false;
+	die_with_parent();
+	return true;
+}
+
 void become_root(const struct given *given)
 {
 	acts_for_caller = false;
@@ -81,4 +89,5 @@ void become_root(const struct given *given)
 	    (!is_ordinary_user(&given->caller) && !use_capabilities(UINT64_MAX)) ||
 	    setresgid((gid_t)-1, 0, (gid_t)-1) || setgroups(0, NULL))
 		abort();
+	die_with_parent();
 }

@@ -11,8 +11,6 @@
 
 #include <limits.h>
 #include <linux/openat2.h>
-#include <signal.h>
-#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 
@@ -56,8 +54,6 @@ static int64_t open_device(struct call *call)
 	(void)snprintf(path, sizeof(path), "%.*s", (int)given.length, (const char *)given.data);
 	if (!open_directories(&devices, &directory, 1) || !become(&given))
 		return -errno;
-	/* Set last: the kernel clears this signal when a process changes its IDs. */
-	(void)prctl(PR_SET_PDEATHSIG, SIGKILL);
 	found = find_device(directory, path);
 	fd = found < 0 ? -1 : open_found(found, (int)call->head.value);
 	if (fd < 0)

@@ -285,6 +285,11 @@ void close_ends(uint8_t kind, uint64_t first, uint64_t last);
 
 extern bool is_helper;
 
+/*
+ * Makes a child die with its parent; does nothing in the I/O proxy. The kernel forgets this when a process changes its
+ * IDs, so a child must call it again. An orphan would take the message or semaphore that another call is waiting for.
+ */
+void die_with_parent(void);
 /* Performs a call immediately, or in a worker if the call would block. */
 void do_or_wait(struct call *call, worker_act *act, int fd);
 /* Performs a call in a child, which may wait for ever, with a duplicate of `fd`. */

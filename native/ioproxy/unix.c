@@ -172,10 +172,10 @@ static int connect_as(const struct unix_connect *options, const unsigned char *d
 	(void)snprintf(address.sun_path, sizeof(address.sun_path), "/proc/self/fd/%d", found);
 	if (setgroups(options->groups, (const void *)(data + OF_CONNECT)) ||
 	    setresgid(options->gid, options->gid, options->gid) ||
-	    setresuid(options->uid, options->uid, options->uid) ||
-	    connect(fd, (const struct sockaddr *)&address, sizeof(address)))
+	    setresuid(options->uid, options->uid, options->uid))
 		return -1;
-	return fd;
+	die_with_parent();
+	return connect(fd, (const struct sockaddr *)&address, sizeof(address)) ? -1 : fd;
 }
 
 /* Runs in a worker: connecting may block on the server or on the root file system. */

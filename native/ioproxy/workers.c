@@ -18,6 +18,7 @@ enum {
 };
 
 bool is_helper;
+static pid_t parent; /* 0 in the I/O proxy itself */
 
 static struct {
 	struct frame head;
@@ -26,10 +27,15 @@ static struct {
 
 /* -- children ----------------------------------------------------------------------------------- */
 
+void die_with_parent(void)
+{
+	if (parent && (prctl(PR_SET_PDEATHSIG, SIGKILL) || getppid() != parent))
+		_exit(1);
+}
+
 /* A child first closes its copies of the I/O proxy's descriptors, or their files would never close. */
 static void keep_only(int line, int given)
 {
-	(void)prctl(PR_SET_PDEATHSIG, SIGKILL);
 	if (dup2(line, TO_PROXY) < 0 || (given >= 0 && dup2(given, GIVEN) < 0))
 		_exit(1);
 	(void)close_range(given < 0 ? GIVEN : GIVEN + 1, UINT_MAX, 0);
@@ -38,6 +44,7 @@ static void keep_only(int line, int given)
 /* Returns in the parent only when the child has closed its copies: until then no close takes effect. */
 static pid_t fork_keeping(int line, int given)
 {
+	const pid_t own = getpid();
 	int copied[2];
 	char byte;
 	pid_t child;
@@ -47,6 +54,8 @@ static pid_t fork_keeping(int line, int given)
 	/* An I/O helper's workers share the I/O helper's SEM_UNDO adjustments. */
 	child = is_helper ? (pid_t)syscall(SYS_clone, CLONE_SYSVSEM | SIGCHLD, 0, 0, 0, 0) : fork();
 	if (!child) {
+		parent = own;
+		die_with_parent();
 		keep_only(line, given);
 		return 0;
 	}

@@ -110,8 +110,15 @@ def test_a_device(shared: Cluster) -> None:
         assert actor.do("read", terminal, 10) == "word\n"
 
 
-def test_a_system_v_queue(shared: Cluster) -> None:
+USERS = [0, pytest.param(1000, marks=pytest.mark.short)]
+"""A child of the I/O proxy changes its IDs for a normal user, which clears its death signal."""
+
+
+@pytest.mark.parametrize("uid", USERS)
+def test_a_system_v_queue(shared: Cluster, uid: int) -> None:
     with ipc.using(shared, 1, 2) as [actor, home]:
+        for one in actor, home:
+            one.do("become", uid)
         queue = home.do("msgget", 0x5515)
         assert actor.do("msgget", 0x5515, 0) == queue
         waiting = actor.begin("msgrcv", queue)
@@ -121,6 +128,19 @@ def test_a_system_v_queue(shared: Cluster) -> None:
         home.do("msgsnd", queue, 1, "word")
         assert waiting.result() == [1, "word"]
         home.do("rmid", ipc.QUEUE, queue)
+
+
+def test_a_semaphore_of_a_normal_user(shared: Cluster) -> None:
+    with ipc.using(shared, 1, 2) as [actor, home]:
+        for one in actor, home:
+            one.do("become", 1000)
+        semaphores = home.do("semget", 0x5517, 1)
+        waiting = actor.begin("semop", semaphores, [[0, -1, 0]])
+        waiting.wait_blocked()
+        kill_ioproxy(shared, 2)
+        home.do("semop", semaphores, [[0, 1, 0]])
+        assert waiting.result() == 0
+        home.do("rmid", ipc.SEMAPHORES, semaphores)
 
 
 @pytest.mark.short
@@ -169,6 +189,30 @@ def test_a_socket(shared: Cluster, node: int) -> None:
             kill_ioproxy(shared, node)
             assert outcome(waiting) in {"", "ECONNRESET"}
             assert outcome(server.begin("read", here, 10)) in {"", "ECONNRESET"}
+
+
+CONNECTING = """\
+for process in /proc/[0-9]*; do
+    grep -qsx porter $process/comm && grep -qs '^42 ' $process/syscall && echo ${process#/proc/}
+done
+"""
+"""Lists the children of an I/O proxy that wait in connect()."""
+
+
+def test_a_connect_of_a_normal_user_that_waits_for_the_backlog(shared: Cluster) -> None:
+    path = "/tmp/dying-backlog"
+    with acting(shared, 1, 2) as [client, server]:
+        client.do("become", 1000, 1000, [])
+        server.do("bind", path, "stream", 0)
+        client.do("connect", path)
+        client.begin("connect", path).wait_blocked()
+        wait_until(lambda: run_in_ramdisk(shared, 2, CONNECTING).out, "a child connects")
+        [child] = run_in_ramdisk(shared, 2, CONNECTING).out.split()
+        kill_ioproxy(shared, 2)
+        wait_until(
+            lambda: child not in run_in_ramdisk(shared, 2, CONNECTING).out.split(),
+            "the child has ended with the I/O proxy",
+        )
 
 
 READS = """

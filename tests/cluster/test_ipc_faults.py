@@ -212,6 +212,22 @@ def test_a_users_node_dies(trio: Cluster, key: int) -> None:
 
 
 @pytest.mark.slow
+def test_the_node_of_a_normal_user_dies_while_it_waits_for_a_second_lock(trio, key):
+    with using(trio, 1, 3) as [home, other]:
+        for one in home, other:
+            one.do("become", 1000)
+        given = home.do("semget", key, 2)
+        home.do("setall", given, [1, 0])
+        other.lock(given, 0).result()
+        other.lock(given, 1)
+        wait_until(lambda: home.do("semctl", given, 1, GETNCNT), "it waits")
+        waiting = home.lock(given, 0)
+        trio.crash(3)
+        assert waiting.result() == 0
+        assert home.do("semctl", given, 1, GETNCNT) == 0
+        home.do("rmid", SEMAPHORES, given)
+
+
 def test_a_stream_goes_on_when_its_home_dies(trio: Cluster, key: int) -> None:
     """Nothing is lost or there twice, whatever was under way."""
     with using(trio, 3, 1, 2) as [home, sender, receiver]:
