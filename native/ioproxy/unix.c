@@ -171,8 +171,7 @@ static int connect_as(const struct unix_connect *options, const unsigned char *d
 		(void)fcntl(fd, F_SETFL, O_RDWR | O_NONBLOCK);
 	(void)snprintf(address.sun_path, sizeof(address.sun_path), "/proc/self/fd/%d", found);
 	if (setgroups(options->groups, (const void *)(data + OF_CONNECT)) ||
-	    setresgid(options->gid, options->gid, options->gid) ||
-	    setresuid(options->uid, options->uid, options->uid))
+	    setresgid(options->gid, options->gid, options->gid) || setresuid(options->uid, options->uid, options->uid))
 		return -1;
 	die_with_parent();
 	return connect(fd, (const struct sockaddr *)&address, sizeof(address)) ? -1 : fd;
