@@ -211,7 +211,6 @@ def test_a_users_node_dies(trio: Cluster, key: int) -> None:
         home.do("rmid", SEMAPHORES, given)
 
 
-@pytest.mark.slow
 def test_the_node_of_a_normal_user_dies_while_it_waits_for_a_second_lock(trio, key):
     with using(trio, 1, 3) as [home, other]:
         for one in home, other:
@@ -228,6 +227,7 @@ def test_the_node_of_a_normal_user_dies_while_it_waits_for_a_second_lock(trio, k
         home.do("rmid", SEMAPHORES, given)
 
 
+@pytest.mark.slow
 def test_a_stream_goes_on_when_its_home_dies(trio: Cluster, key: int) -> None:
     """Nothing is lost or there twice, whatever was under way."""
     with using(trio, 3, 1, 2) as [home, sender, receiver]:
