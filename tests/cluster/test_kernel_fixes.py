@@ -168,6 +168,22 @@ def test_requests_for_a_removed_node(duo: Cluster) -> None:
     assert case.communicate(b"\n", timeout=40)[0] == b"ok\n"
 
 
+@pytest.mark.short
+def test_the_journal_of_a_node_that_fails_during_a_recovery_is_replayed(duo):
+    duo.reset(1, 2)
+    case = "sh", "-ec", (CASES / "dlm-aborted-slot.sh").read_text(), "sh"
+    words = "exec", "-c", str(duo.number), "--ramdisk"
+    with crash_after(duo, 1):
+        duo.ssi(*words, "1", "--", *case, "write", "/sysroot/srv")
+        reader = duo.ssi.person.start(
+            ["ssi", *words, "2", "--", *case, "read", "/sysroot/srv"],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+        )
+        assert reader.stdout.readline() == b"power off the first node\n"
+    assert reader.communicate(timeout=120)[0] == b"ok\n"
+
+
 def test_a_read_of_what_a_withdrawn_node_has_written(duo: Cluster) -> None:
     duo.reset(1, 2)
     console = duo.logs / "node2.console"

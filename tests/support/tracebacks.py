@@ -12,6 +12,8 @@ from support.debugkernel import IS_DEBUG_KERNEL
 BEGINS = "Traceback (most recent call last):"
 KERNEL_BUG = ("BUG: ", "WARNING: ") if IS_DEBUG_KERNEL else "BUG: "
 """A kernel goes on after some of these reports, and may hang much later. lockdep only warns."""
+SKIPPED_JOURNAL = "recover_slot jid -"
+"""GFS2 goes on without the replay of a failed node's journal, and the damage shows later."""
 MOST = 60
 """Lines of one that are shown."""
 
@@ -32,7 +34,9 @@ class Tracebacks:
             new = self._tails[path].read_lines()
             lines = [line for text in new if (line := parse_line(text))]
             for index, line in enumerate(lines):
-                is_kernel_bug = line.source == "kernel" and line.text.startswith(KERNEL_BUG)
+                is_kernel_bug = line.source == "kernel" and (
+                    line.text.startswith(KERNEL_BUG) or SKIPPED_JOURNAL in line.text
+                )
                 if line.text.endswith(BEGINS) or is_kernel_bug:
                     # The line before says what the daemon was doing.
                     part = lines[max(0, index - 1) : index + MOST]
