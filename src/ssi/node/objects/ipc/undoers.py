@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from ssi.common.errors import NodeLost, SsiError
@@ -19,7 +20,7 @@ from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.ioproxy.frames import Frame, ObjectKind, ObjectOperation, Type
-from ssi.node.ioproxy.ioproxy import IoProxy
+from ssi.node.ioproxy.ioproxy import LOST, IoProxy
 from ssi.node.process.table.recovery import Recovered, Recovery
 
 DIRECTORY = Path("/run/ssi/undo")
@@ -63,10 +64,9 @@ class Undoers:
         if lives:
             await wait_status(pid)
         self._living.discard(pid)
-        ended = Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.ENDED, value=pid)
         # Notify this node too, which may have the objects of a dead node.
-        nodes = self._rpc.alive | {self._rpc.node}
-        await asyncio.gather(*(self._io_proxy.ask(self._io_proxy.owner(n), ended) for n in nodes))
+        owners = map(self._io_proxy.owner, self._rpc.alive | {self._rpc.node})
+        await asyncio.gather(*(_report_end(self._io_proxy.ask, owner, pid) for owner in owners))
         path.unlink(missing_ok=True)
 
     # -- recreated objects -----------------------------------------------------------------------
@@ -79,14 +79,20 @@ class Undoers:
         nodes = {self._io_proxy.owner(node): node for node in self._rpc.alive}
         for owner, pid in undoers:
             if owner in nodes and await self._has_ended(nodes[owner], pid):
-                frame = Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.ENDED, value=pid)
-                await self._io_proxy.do_for(owner, frame)
+                await _report_end(self._io_proxy.do_for, owner, pid)
 
     async def _has_ended(self, node: int, pid: int) -> bool:
         try:
             return await self._rpc.insist(node, HasEnded(pid))
         except SsiError as error:
             return isinstance(error, NodeLost)
+
+
+async def _report_end(call: Callable[[int, Frame], Awaitable[Frame]], owner: int, pid: int) -> None:
+    """Have a process's adjustments applied, even if this node's I/O proxy is killed meanwhile."""
+    ended = Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.ENDED, value=pid)
+    while await call(owner, ended) is LOST:
+        pass
 
 
 def _is_same(pid: int, path: Path) -> bool:
