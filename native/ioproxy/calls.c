@@ -157,6 +157,8 @@ static void forget(struct call *call)
 {
 	take_out(calls, call);
 	end_worker(call);
+	if (call->head.kind < KINDS && kinds[call->head.kind] && kinds[call->head.kind]->release)
+		kinds[call->head.kind]->release(call);
 	call->state = CALL_GONE;
 	retire(call->own);
 	retire(call);
@@ -190,10 +192,14 @@ static void send_answer(const struct call *call, const void *data, size_t kept)
 		answer_peer(call->head.owner, &head, data);
 }
 
-/* A failed open leaves no state, and ssid may safely repeat its calls about ghosts. */
+/*
+ * A failed open leaves no state, and ssid may safely repeat its calls about ghosts. Only the I/O helpers for SEM_UNDO
+ * outlive their I/O proxy, and so get a call twice.
+ */
 bool is_remembered(const struct call *call)
 {
-	if (is_helper || is_repeatable(call->head.operation) || call->head.flags & FLAG_FORGOTTEN)
+	if ((is_helper && call->head.kind != KIND_IPC) || is_repeatable(call->head.operation) ||
+	    call->head.flags & FLAG_FORGOTTEN)
 		return false;
 	return call->head.operation != OPERATION_OPEN || (call->result >= 0 && !kinds[call->head.kind]->has_no_owners);
 }
@@ -356,6 +362,8 @@ bool serve_frame(const struct frame *head, const void *data, bool by_daemon, int
 			call->state = CALL_DONE;
 		else if (call->state == CALL_ANSWERED)
 			send_answer(call, call->data, 0);
+		else
+			report_worker(call);
 		return true;
 	case FRAME_CANCEL:
 		if (call && call->state == CALL_WAITS)

@@ -25,6 +25,8 @@ void deliver_answer(struct call *call, const void *data, size_t kept);
 
 /* -- workers.c ----------------------------------------------------------------------------------- */
 
+/* In an I/O helper: tells the I/O proxy which worker performs a call, if any. */
+void report_worker(const struct call *call);
 void end_worker(struct call *call);
 void on_worker(struct call *call);
 void on_helper(void *what, short events);

@@ -16,6 +16,7 @@ enum {
 	FRAME_MOST_IO = 256 * 1024, /* the most bytes in one read or write */
 	FRAME_MOST_DATA = FRAME_MOST_IO + 4096, /* including the kernel's headers */
 	FRAME_MOST_PACKET = 128 * 1024,		/* the limit for a packet to or from ssid */
+	FRAME_MOST_MESSAGE = 32 * 1024,		/* the longest text of a System V message */
 	FRAME_TOKEN = 32,
 	FRAME_SUB_BITS = 20, /* of a handle and an end: a ghost's descriptor */
 };

@@ -195,6 +195,8 @@ struct call {
 	uint64_t object;       /* the call's object if a new owner can recreate that object, else 0 */
 	bool changes, removes; /* the call changes or removes the object */
 	uint32_t remover;      /* the process that asked for the removal */
+	uint32_t undoer;       /* the calling process, if its I/O helper performs the call */
+	struct record *record; /* where the next I/O proxy finds the result, if anywhere */
 };
 
 /* The outcome of an operation that may have to wait. */
@@ -219,6 +221,8 @@ struct kind {
 	void (*take)(struct call *call, int fd);
 	/* Frees the resources behind an end's `more`. */
 	void (*forget)(struct end *end);
+	/* Frees what the kind has kept for a repetition of a call. */
+	void (*release)(const struct call *call);
 	/* For ends that work without calls: advances a pending end; may close the end. */
 	void (*run)(struct end *end);
 	/* Registers an end's descriptors with await_end(). */
@@ -283,6 +287,8 @@ void close_ends(uint8_t kind, uint64_t first, uint64_t last);
 
 /* -- children that block in the I/O proxy's place: workers.c ----------------------------------- */
 
+#define HELPER_NAME "ssi-holder"
+
 extern bool is_helper;
 
 /*
@@ -290,6 +296,8 @@ extern bool is_helper;
  * IDs, so a child must call it again. An orphan would take the message or semaphore that another call is waiting for.
  */
 void die_with_parent(void);
+/* Cancels die_with_parent() for good, in a child that the next I/O proxy knows from a record. */
+void outlive_parent(void);
 /* Performs a call immediately, or in a worker if the call would block. */
 void do_or_wait(struct call *call, worker_act *act, int fd);
 /* Performs a call in a child, which may wait for ever, with a duplicate of `fd`. */
@@ -304,6 +312,10 @@ enum { TO_PROXY = 0 }; /* a descriptor of a child */
 pid_t begin_child(void (*work)(int fd), int fd, int *line);
 /* Adds an end with a new I/O helper, which gets a duplicate of `like.fd`; NULL on failure. */
 struct end *begin_helper(struct end like);
+/* As `like.fd`: the I/O helper has no object, and keeps a duplicate of the I/O proxy's socket to it instead. */
+enum { OWN_LINE = -2 };
+/* Returns that socket of an earlier I/O proxy's I/O helper; -1 on failure. */
+int fetch_line(pid_t helper);
 /* Returns the ghost whose descriptor an I/O helper has; 0 for any other process. */
 pid_t find_ghost(pid_t helper);
 /* Forwards a call to the I/O helper of its end. */
@@ -383,6 +395,22 @@ void keep_object(uint32_t owner, uint8_t kind, const void *data, size_t length);
 
 /* Whether one of the operations of a semop() has any of these flags, or (`all`) each has. */
 bool have_flag(const unsigned char *operations, size_t length, int flag, bool all);
+
+/* -- System V calls across a restart of the I/O proxy: records.c ----------------------------------- */
+
+/* Interrupts the workers of an earlier I/O proxy, and takes over its I/O helpers. */
+void begin_records(void);
+/* Forgets the calls and ends the I/O helpers of all nodes that are not peers. */
+void drop_lost_records(void);
+/* As do_or_wait(), but answers from the record if an earlier I/O proxy has performed the call. */
+void do_once(struct call *call, worker_act *act);
+/* `act` calls these two around its system call, which must have no effect if it fails. `record` may be NULL. */
+void record_start(struct record *record, bool in_worker);
+void record_result(struct record *record, int64_t result, const void *data, size_t length);
+void free_record(struct record *record);
+/* Records the I/O helper of an end; false if there is no room. */
+bool record_helper(const struct end *end);
+void forget_helper(struct end *end);
 
 /* -- connections by named Unix sockets: unix.c ---------------------------------------------------- */
 

@@ -232,8 +232,11 @@ static struct outcome perform(const struct call *call, int fd, bool waits)
 	int64_t result = given.data ? -EPERM : -EINVAL;
 
 	(void)fd;
-	if (given.data && become(&given))
+	if (given.data && become(&given)) {
+		record_start(call->record, waits);
 		result = failing(do_call(&call->head, given.data, given.length, waits));
+		record_result(call->record, result, &outcome, call->record ? size_of_outcome(&call->head, result) : 0);
+	}
 	become_root(&given);
 	return (struct outcome){
 		.result = result,
@@ -251,25 +254,42 @@ static void remove_object(struct call *call)
 	call->remover = read_given(call).caller.pid;
 	/* The object's key. */
 	call->value = control_object(call->object, IPC_STAT, 0, &outcome) ? 0 : (uint32_t)outcome.permissions.key;
-	do_or_wait(call, perform, -1);
+	do_once(call, perform);
+}
+
+static struct end *begin_undoer(uint32_t owner, uint32_t pid)
+{
+	struct end *end = begin_helper((struct end){ .kind = KIND_IPC, .owner = owner, .number = pid, .fd = OWN_LINE });
+
+	if (!end || record_helper(end))
+		return end;
+	close_end(end);
+	return NULL;
 }
 
 static void do_with_undo(struct call *call)
 {
-	const uint32_t pid = read_given(call).caller.pid;
-
-	call->end = find_end(KIND_IPC, call->head.owner, pid);
+	call->undoer = read_given(call).caller.pid;
+	call->end = find_end(KIND_IPC, call->head.owner, call->undoer);
 	if (!call->end)
-		call->end = begin_helper((struct end){
-			.kind = KIND_IPC,
-			.owner = call->head.owner,
-			.number = pid,
-			.fd = -1,
-		});
+		call->end = begin_undoer(call->head.owner, call->undoer);
 	if (call->end)
 		pass_on(call);
 	else
 		answer(call, -ENOMEM, NULL, 0);
+}
+
+/* An I/O helper remembers its answers itself. */
+static void release(const struct call *call)
+{
+	const struct frame done = {
+		.type = FRAME_DONE, .kind = KIND_IPC, .owner = call->head.owner, .id = call->head.id
+	};
+	const struct end *end = call->undoer ? find_end(KIND_IPC, call->head.owner, call->undoer) : NULL;
+
+	if (end)
+		(void)send_packet(end->fd, &done, NULL, 0, -1);
+	free_record(call->record);
 }
 
 static void end_process(struct call *call)
@@ -590,6 +610,8 @@ static void attempt(struct call *call)
 	const uint8_t operation = call->head.operation;
 
 	if (is_helper) {
+		/* The I/O proxy has recorded this I/O helper before it passed on the first call. */
+		outlive_parent();
 		do_or_wait(call, perform, -1);
 		return;
 	}
@@ -609,12 +631,16 @@ static void attempt(struct call *call)
 		answer(call, 0, NULL, 0);
 	else if (has_flag(call, SEM_UNDO, false))
 		do_with_undo(call);
+	else if (changes(&call->head))
+		do_once(call, perform);
 	else
 		do_or_wait(call, perform, -1);
 }
 
 const struct kind ipc_kind = {
 	.attempt = attempt,
+	.forget = forget_helper,
+	.release = release,
 	.has_no_owners = true,
 	.describe = describe,
 	.restore = restore,

@@ -56,5 +56,7 @@ int main(int argc, char **argv)
 	begin_calls();
 	/* This program's code is on the root file system, and must keep running while that recovers. */
 	(void)mlockall(MCL_CURRENT);
+	/* Comes second, because mlockall() would fill the sparse file. */
+	begin_records();
 	run_loop();
 }

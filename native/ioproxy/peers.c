@@ -332,6 +332,7 @@ void set_peers(const struct frame_peer *list, size_t count)
 		if (!find_peer(list[i].owner))
 			peers = copy_of(&peer, sizeof(peer));
 	}
+	drop_lost_records();
 }
 
 void ask(uint32_t owner, const struct frame *head, const void *data)

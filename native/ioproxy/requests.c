@@ -270,24 +270,10 @@ static bool is_done_with(const struct frame *head)
 	return !(head->flags & (FLAG_KEPT | FLAG_FORGOTTEN)) && !is_repeatable(head->operation);
 }
 
-void take_answer(uint32_t owner, const struct frame *head, const void *data)
+static void pass_answer(struct request *request, const struct frame *head, const void *data)
 {
-	struct request *request = find_request(owner, head);
-	struct frame done = *head;
-	size_t length = head->length - head->kept;
+	const size_t length = head->length - head->kept;
 
-	if (!request || head->kept > head->length)
-		return;
-	if (head->type == FRAME_PART) {
-		if ((uint64_t)head->result <= request->head.length)
-			request->written = (size_t)head->result;
-		return;
-	}
-	if (is_done_with(&request->head)) {
-		done.type = FRAME_DONE;
-		done.length = 0;
-		ask_later(owner, &done);
-	}
 	if (request->state == REQUEST_ASKED && is_for_daemon(request, head->result))
 		return;
 	request->head.value = head->value;
@@ -298,5 +284,26 @@ void take_answer(uint32_t owner, const struct frame *head, const void *data)
 	else
 		finish_request(request, request->before ? (int64_t)request->before : head->result, NULL, 0);
 	if (head->kept)
-		keep_object(owner, head->kind, (const unsigned char *)data + length, head->kept);
+		keep_object(request->head.owner, head->kind, (const unsigned char *)data + length, head->kept);
+}
+
+void take_answer(uint32_t owner, const struct frame *head, const void *data)
+{
+	struct request *request = find_request(owner, head);
+	struct frame done = *head;
+
+	if (!request || head->kept > head->length)
+		return;
+	if (head->type == FRAME_PART) {
+		if ((uint64_t)head->result <= request->head.length)
+			request->written = (size_t)head->result;
+		return;
+	}
+	pass_answer(request, head, data);
+	/* Comes last: until the caller has the answer, the next I/O proxy would repeat the call. */
+	if (is_done_with(&request->head)) {
+		done.type = FRAME_DONE;
+		done.length = 0;
+		ask_later(owner, &done);
+	}
 }

@@ -24,12 +24,11 @@ enum {
 	SLOTS = 1024, /* so many calls may be under way; more wait in the kernel */
 	AGAIN_MS = 20,
 	MOST_OPERATIONS = 500, /* SEMOPM */
-	MOST_TEXT = 32 * 1024,
 	MOST_SEMAPHORES = 16000,
 	MOST_STATUS = 4096,
-	MOST_GIVEN = MOST_TEXT + 4096, /* bytes of a call's data */
-	ERESTARTNOHAND = 514,	       /* the call restarts unless a handler runs; only for a
-					* caller with a pending signal */
+	MOST_GIVEN = FRAME_MOST_MESSAGE + 4096, /* bytes of a call's data */
+	ERESTARTNOHAND = 514,			/* the call restarts unless a handler runs; only for a
+						 * caller with a pending signal */
 };
 
 /* A call's input for the object's owner node, and the address for the answer. */
@@ -255,7 +254,7 @@ static int64_t parse_msgsnd(const struct seccomp_notif *call, struct parsed *par
 {
 	const __u64 *arguments = call->data.args;
 
-	if (arguments[2] > MOST_TEXT)
+	if (arguments[2] > FRAME_MOST_MESSAGE)
 		return -EINVAL;
 	parsed->head.operation = OPERATION_MSGSND;
 	parsed->head.value = (uint32_t)arguments[3];
@@ -271,7 +270,7 @@ static int64_t parse_msgrcv(const struct seccomp_notif *call, struct parsed *par
 	if ((int64_t)arguments[2] < 0)
 		return -EINVAL;
 	parsed->head.operation = OPERATION_MSGRCV;
-	parsed->head.size = arguments[2] < MOST_TEXT ? (uint32_t)arguments[2] : MOST_TEXT;
+	parsed->head.size = arguments[2] < FRAME_MOST_MESSAGE ? (uint32_t)arguments[2] : FRAME_MOST_MESSAGE;
 	parsed->head.offset = (int64_t)arguments[3];
 	parsed->head.value = (uint32_t)arguments[4];
 	parsed->to = arguments[1];
@@ -370,7 +369,8 @@ static int64_t ask_there(const struct seccomp_notif *call, const struct parsed *
 	memcpy(request->packet + sizeof(*call), &parsed->to, sizeof(parsed->to));
 	request->at = sizeof(*call) + sizeof(parsed->to);
 	data = request->packet + request->at;
-	before = put_caller(call, data, MOST_GIVEN - MOST_TEXT - sizeof(long)); /* a message begins with its type */
+	/* A message begins with its type. */
+	before = put_caller(call, data, MOST_GIVEN - FRAME_MOST_MESSAGE - sizeof(long));
 	if (before)
 		length = copy(call, parsed->from, data + before, NULL, parsed->length);
 	/* The IDs are valid if the caller still waits; a copy of some bytes has checked that. */

@@ -9,6 +9,7 @@
 #include <limits.h>
 #include <sched.h>
 #include <signal.h>
+#include <sys/pidfd.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 
@@ -18,7 +19,7 @@ enum {
 };
 
 bool is_helper;
-static pid_t parent; /* 0 in the I/O proxy itself */
+static pid_t parent; /* 0 in the I/O proxy itself, and in a child that outlives it */
 
 static struct {
 	struct frame head;
@@ -31,6 +32,13 @@ void die_with_parent(void)
 {
 	if (parent && (prctl(PR_SET_PDEATHSIG, SIGKILL) || getppid() != parent))
 		_exit(1);
+}
+
+void outlive_parent(void)
+{
+	if (parent)
+		(void)prctl(PR_SET_PDEATHSIG, 0);
+	parent = 0;
 }
 
 /* A child first closes its copies of the I/O proxy's descriptors, or their files would never close. */
@@ -79,7 +87,7 @@ static pid_t fork_with(int given, int *line)
 	(void)setsockopt(pair[0], SOL_SOCKET, SO_SNDBUFFORCE, &room, sizeof(room));
 	/* The default is below the largest answer. This option needs no privilege, which an I/O helper may lack. */
 	(void)setsockopt(pair[1], SOL_SOCKET, SO_SNDBUF, &room, sizeof(room));
-	child = fork_keeping(pair[1], given);
+	child = fork_keeping(pair[1], given == OWN_LINE ? pair[0] : given);
 	if (child)
 		close(pair[1]);
 	if (child < 0)
@@ -131,17 +139,21 @@ void begin_worker(struct call *call, worker_act *act, int fd)
 	}
 	call->worker = child;
 	wait_for(call, line, POLLHUP);
-	if (is_helper) {
-		const struct frame head = {
-			.type = FRAME_PART,
-			.kind = call->head.kind,
-			.owner = call->head.owner,
-			.id = call->head.id,
-			.result = call->worker,
-		};
+	report_worker(call);
+}
 
+void report_worker(const struct call *call)
+{
+	const struct frame head = {
+		.type = FRAME_PART,
+		.kind = call->head.kind,
+		.owner = call->head.owner,
+		.id = call->head.id,
+		.result = call->worker,
+	};
+
+	if (is_helper && call->worker)
 		notify_daemon(&head, NULL);
-	}
 }
 
 void do_or_wait(struct call *call, worker_act *act, int fd)
@@ -201,7 +213,7 @@ struct end *begin_helper(struct end like)
 	if (child < 0)
 		return NULL;
 	if (!child) {
-		(void)prctl(PR_SET_NAME, "ssi-holder");
+		(void)prctl(PR_SET_NAME, HELPER_NAME);
 		is_helper = true;
 		calls = NULL;
 		ends = NULL;
@@ -212,6 +224,15 @@ struct end *begin_helper(struct end like)
 	like.fd = line;
 	like.helper = child;
 	return add_end(like);
+}
+
+int fetch_line(pid_t helper)
+{
+	const int process = pidfd_open(helper, 0);
+	const int line = process < 0 ? -1 : pidfd_getfd(process, GIVEN, 0);
+
+	close_one(process);
+	return line;
 }
 
 void pass_on(struct call *call)

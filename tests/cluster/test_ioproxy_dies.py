@@ -144,6 +144,78 @@ def test_a_semaphore_of_a_normal_user(shared: Cluster) -> None:
 
 
 @pytest.mark.short
+def test_a_message_that_was_taken_for_a_caller_arrives(shared):
+    with ipc.using(shared, 1, 2) as [actor, home]:
+        for one in actor, home:
+            one.do("become", 1000)
+        queue = home.do("msgget", 0x5518)
+        waiting = actor.begin("msgrcv", queue)
+        waiting.wait_blocked()
+        # The calls of one node arrive in order.
+        assert actor.do("stat", ipc.QUEUE, queue)[6] == 0
+        run_in_ramdisk(shared, 2, f"kill -STOP {find_ioproxy(shared, 2)}")
+        for text in ("first", "second"):
+            home.do("msgsnd", queue, 1, text)
+        wait_until(lambda: home.do("stat", ipc.QUEUE, queue)[6] == 1, "a message is taken")
+        kill_ioproxy(shared, 2)
+        assert waiting.result() == [1, "first"]
+        assert actor.do("msgrcv", queue) == [1, "second"]
+        home.do("rmid", ipc.QUEUE, queue)
+
+
+@pytest.mark.parametrize("uid", USERS)
+def test_a_semaphore_stays_locked(shared, uid):
+    with ipc.using(shared, 1, 2) as [actor, home]:
+        for one in actor, home:
+            one.do("become", uid)
+        semaphores = home.do("semget", 0x5519, 1)
+        home.do("setall", semaphores, [1])
+        actor.lock(semaphores).result()
+        kill_ioproxy(shared, 2)
+        assert actor.do("getall", semaphores, 1) == [0]
+        actor.unlock(semaphores)
+        assert home.do("getall", semaphores, 1) == [1]
+        actor.lock(semaphores).result()
+        waiting = home.lock(semaphores)
+        waiting.wait_blocked()
+        actor.kill()
+        assert waiting.result() == 0
+        assert home.do("getall", semaphores, 1) == [0]
+        home.do("rmid", ipc.SEMAPHORES, semaphores)
+
+
+def test_a_process_that_ends_just_before_its_ioproxy_releases_its_semaphore(shared):
+    with ipc.using(shared, 1, 2, via=3) as [actor, home]:
+        semaphores = home.do("semget", 0x551A, 1)
+        home.do("setall", semaphores, [1])
+        actor.lock(semaphores).result()
+        waiting = home.lock(semaphores)
+        pid = actor.do("getpid")
+        run_in_ramdisk(shared, 1, f"kill -STOP {find_ioproxy(shared, 1)}; kill -9 {pid}")
+        wait_until(lambda: run_in_ramdisk(shared, 1, f"test -e /proc/{pid}").status, "it has ended")
+        kill_ioproxy(shared, 1)
+        assert waiting.result() == 0
+        home.do("rmid", ipc.SEMAPHORES, semaphores)
+
+
+@pytest.mark.short
+def test_a_node_leaves_with_the_helper_of_an_earlier_ioproxy(shared):
+    with ipc.using(shared, 3, 1, via=2) as [home, actor]:
+        semaphores = home.do("semget", 0x551B, 1)
+        home.do("setall", semaphores, [1])
+        actor.lock(semaphores).result()
+        kill_ioproxy(shared, 3)
+        assert actor.do("getall", semaphores, 1) == [0]
+        shared.run(1, "clusternode_shutdown", "3")
+        try:
+            wait_until(lambda: set(shared.status()) == {1, 2}, "node 3 has left")
+            assert actor.do("getall", semaphores, 1) == [0]
+            actor.do("rmid", ipc.SEMAPHORES, semaphores)
+        finally:
+            shared.reset(1, 2, 3)
+
+
+@pytest.mark.short
 def test_a_posix_queue(shared: Cluster) -> None:
     with queues.using(shared, 1, 2) as [actor, home]:
         queue = home.do("open", "/dying", queues.CREAT | queues.RDWR)

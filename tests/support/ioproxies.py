@@ -145,18 +145,23 @@ class IoProxy:
         self._pending: list[Frame] = []
         self.fds: list[int] = []
         """The descriptors that came with frames."""
-        self._start()
+        self.start()
 
     def replace(self) -> None:
         """Kill the I/O proxy, and start the next one."""
+        self.kill()
+        self.start()
+
+    def kill(self) -> None:
+        """Kill the I/O proxy."""
         self._process.kill()
         self._process.wait()
-        self._start()
 
-    def _start(self) -> None:
+    def start(self, peers: Sequence[int] = (1, 2)) -> None:
+        """Start the I/O proxy, and announce the live nodes."""
         self._process = sandbox.start(*self._argv)
         self.connect()
-        self.set_peers(1, 2)
+        self.set_peers(*peers)
         self.ping()
 
     def connect(self) -> None:

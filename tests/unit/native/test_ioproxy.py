@@ -8,6 +8,9 @@ Node 1 is the home of the objects, and shares the test's IPC namespace. Node 2 c
 
 from __future__ import annotations
 
+import contextlib
+import ctypes
+import dataclasses
 import errno
 import os
 import random
@@ -15,6 +18,7 @@ import select
 import socket
 import struct
 import subprocess
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -32,7 +36,8 @@ from ssi.node.ioproxy.frames import (
 from support import ioproxies, sandbox
 from support.ioproxies import QUEUE, IoProxy, pack_caller, pack_fuse, pack_io, pack_name
 
-CREATE, NOWAIT, GETVAL, UNDO = 0o1600, 0o4000, 12, 0x1000
+CREATE, NOWAIT, UNDO = 0o1600, 0o4000, 0x1000
+GETVAL, GETNCNT, SETVAL = 12, 14, 16
 DATA = random.Random(1).randbytes(100_000)
 GHOST = 1 << 20
 """The first end of a ghost; also the handle that leads there."""
@@ -389,6 +394,173 @@ def test_a_repeated_call_runs_once(home: IoProxy, _far: IoProxy) -> None:
             line.sendall(call.pack())
             assert Frame.unpack(ioproxies.receive_frame(line)).result == 4
     assert os.read(reader, 99) == b"once"
+
+
+# -- System V calls that are repeated after a kill of the I/O proxy --------------------------------
+
+
+def ipc_call(number, operation, end, data=b"", **fields):
+    return Frame(
+        Type.CALL,
+        ObjectKind.IPC,
+        operation,
+        id=number,
+        end=end,
+        data=pack_caller(sandbox.USER) + data,
+        **fields,
+    )
+
+
+def call_without_receipt(call):
+    """Call node 1 as the I/O proxy of node 2, but do not confirm that the answer has arrived."""
+    with ioproxies.connect_as_peer(2, 1) as line:
+        line.sendall(call.pack())
+        return Frame.unpack(ioproxies.receive_frame(line))
+
+
+def leave_waiting(call):
+    """Begin a call on node 1 as the I/O proxy of node 2, and return once node 1 has read it."""
+    with ioproxies.connect_as_peer(2, 1) as line:
+        line.sendall(call.pack() + Frame(Type.CALL, ObjectKind.PROCESS, id=99).pack())
+        assert Frame.unpack(ioproxies.receive_frame(line)).id == 99
+
+
+def create_queue():
+    return sandbox.call_libc("msgget", 0, 0o1666)
+
+
+def create_semaphore(value):
+    semaphore = sandbox.call_libc("semget", 0, 1, 0o1666)
+    sandbox.call_libc("semctl", semaphore, 0, SETVAL, value)
+    return semaphore
+
+
+def take_messages(queue):
+    texts, room = [], ctypes.create_string_buffer(99)
+    with contextlib.suppress(OSError):
+        while True:
+            length = sandbox.call_libc("msgrcv", queue, room, 91, ctypes.c_long(0), NOWAIT)
+            texts.append(room.raw[8 : 8 + length])
+    return texts
+
+
+def wait_for_semaphore(semaphore, command, expected):
+    deadline = time.monotonic() + sandbox.TIMEOUT_S
+    while sandbox.call_libc("semctl", semaphore, 0, command) != expected:
+        assert time.monotonic() < deadline
+        time.sleep(0.005)
+
+
+MESSAGE = struct.pack("q", 1) + b"text"
+
+
+@confined
+def test_the_next_ioproxy_does_not_send_a_message_again(home, _far):
+    queue = create_queue()
+    for _ in range(2):
+        assert (
+            call_without_receipt(ipc_call(1, ioproxies.MSGSND, QUEUE | queue, MESSAGE)).result == 0
+        )
+        home.replace()
+    assert take_messages(queue) == [b"text"]
+
+
+@confined
+def test_the_next_ioproxy_returns_the_message_that_a_call_has_taken(home, _far):
+    queue = create_queue()
+    for text in (b"first", b"other"):
+        sandbox.call_libc("msgsnd", queue, struct.pack("q", 1) + text, 5, 0)
+    for _ in range(2):
+        answer = call_without_receipt(ipc_call(1, ioproxies.MSGRCV, QUEUE | queue, size=99))
+        assert answer.data[8 : 8 + answer.result] == b"first"
+        home.replace()
+    assert take_messages(queue) == [b"other"]
+
+
+@confined
+def test_a_kill_within_the_system_call_is_reported(home, _far):
+    queue = create_queue()
+    call = ipc_call(1, ioproxies.MSGSND, QUEUE | queue, MESSAGE)
+    call = dataclasses.replace(call, data=pack_caller() + MESSAGE)  # root may remove /kill
+    Path("/kill").touch()
+    with pytest.raises(ConnectionResetError):
+        call_without_receipt(call)
+    home.replace()
+    assert call_without_receipt(call).result == -errno.EIO
+    assert take_messages(queue) == [b"text"]
+
+
+@confined
+def test_the_next_ioproxy_completes_a_removal(home, _far):
+    end = QUEUE | sandbox.call_libc("msgget", 77, CREATE)
+    removal = dataclasses.replace(ipc_call(1, ObjectOperation.CONTROL, end), data=pack_caller())
+    leave_waiting(removal)
+    assert home.expect(Type.REMOVED).value == 77
+    home.replace()
+    with ioproxies.connect_as_peer(2, 1) as line:
+        line.sendall(removal.pack())
+        assert home.expect(Type.REMOVED).value == 77
+        home.send(Frame(Type.CLEARED, ObjectKind.IPC, end=end))
+        assert Frame.unpack(ioproxies.receive_frame(line)).result == 0
+
+
+def check_wait_across_kill(home, flags, *, ends_before):
+    """The wait for one of three units ends while there is no I/O proxy, or after the restart."""
+    semaphore = create_semaphore(0)
+    call = ipc_call(1, ioproxies.SEMOP, semaphore, struct.pack("Hhh", 0, -1, flags), result=-1)
+    leave_waiting(call)
+    wait_for_semaphore(semaphore, GETNCNT, 1)
+    home.kill()
+    if ends_before:
+        sandbox.call_libc("semctl", semaphore, 0, SETVAL, 3)
+        wait_for_semaphore(semaphore, GETVAL, 2)
+        home.start()
+    else:
+        home.start()
+        leave_waiting(call)
+        wait_for_semaphore(semaphore, GETNCNT, 1)
+        sandbox.call_libc("semctl", semaphore, 0, SETVAL, 3)
+    assert call_without_receipt(call).result == 0
+    assert sandbox.call_libc("semctl", semaphore, 0, GETVAL) == 2
+
+
+@pytest.mark.parametrize("flags", [0, UNDO])
+@pytest.mark.parametrize("ends_before", [False, True])
+def test_a_waiting_semop_takes_effect_once(program, flags, ends_before):
+    confined(lambda home, _far: check_wait_across_kill(home, flags, ends_before=ends_before))(
+        program
+    )
+
+
+@confined
+def test_a_semaphore_stays_locked_until_its_process_ends(home, _far):
+    semaphore = create_semaphore(2)
+    lock = ipc_call(1, ioproxies.SEMOP, semaphore, struct.pack("Hhh", 0, -1, UNDO))
+    assert call_without_receipt(lock).result == 0
+    for _ in range(2):
+        home.replace()
+        assert sandbox.call_libc("semctl", semaphore, 0, GETVAL) == 1
+    assert call_without_receipt(lock).result == 0
+    assert sandbox.call_libc("semctl", semaphore, 0, GETVAL) == 1
+    call_without_receipt(ipc_call(2, ObjectOperation.ENDED, 0, value=7))
+    wait_for_semaphore(semaphore, GETVAL, 2)
+
+
+@confined
+def test_a_node_that_is_lost_between_two_ioproxies_releases_its_semaphore(home, _far):
+    semaphore = create_semaphore(1)
+    call_without_receipt(ipc_call(1, ioproxies.SEMOP, semaphore, struct.pack("Hhh", 0, -1, UNDO)))
+    home.kill()
+    home.start(peers=[1])
+    wait_for_semaphore(semaphore, GETVAL, 1)
+
+
+@confined
+def test_records_are_reused(_home, far):
+    """There are more calls than an I/O proxy has records."""
+    semaphore = create_semaphore(0)
+    for _ in range(8200):
+        assert call_ipc(far, ioproxies.SEMOP, semaphore, struct.pack("Hhh", 0, 1, 0)).result == 0
 
 
 # -- frames that once broke an I/O proxy -----------------------------------------------------------

@@ -97,8 +97,8 @@ def list_pids() -> list[int]:
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
 
 
-def find_process(name: str) -> int:
-    """Return the PID of the ramdisk's process called `name`, or 0.
+def find_processes(name: str) -> Iterator[int]:
+    """Yield the PIDs of the ramdisk's processes called `name`.
 
     A process with that name in another mount namespace belongs to a user, and is ignored.
     """
@@ -107,10 +107,14 @@ def find_process(name: str) -> int:
         try:
             found = read_record(f"/proc/{pid}/comm").rstrip("\n") == name
             if found and os.readlink(f"/proc/{pid}/ns/mnt") == own:
-                return pid
+                yield pid
         except OSError:
             continue  # the process has just ended
-    return 0
+
+
+def find_process(name: str) -> int:
+    """Return the PID of the ramdisk's process called `name`, or 0."""
+    return next(find_processes(name), 0)
 
 
 def read_name(pid: int) -> str:

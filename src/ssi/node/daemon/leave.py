@@ -16,7 +16,7 @@ import time
 from ssi.common.errors import SsiError
 from ssi.common.hostmessages import Going, PhaseReached, RootClean, Trouble
 from ssi.node.base.controlchannel import ControlChannel
-from ssi.node.base.processes import find_process, kill, list_userland
+from ssi.node.base.processes import find_process, find_processes, kill, list_userland
 from ssi.node.base.smallfiles import read_record
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster import dlm
@@ -43,10 +43,12 @@ PAGES_S = 8.0
 
 
 def _kill_io_proxy() -> bool:
-    """Kill the I/O proxy and so its children, because it runs from the root file system."""
-    if pid := find_process(program.PROGRAM.name):
+    """Kill the I/O proxy and its children, because they run from the root file system."""
+    # The I/O proxy comes first, so that no caller gets a semaphore that a killed child releases.
+    pids = [pid for name in program.PROCESS_NAMES for pid in find_processes(name)]
+    for pid in pids:
         kill(pid)
-    return bool(pid)
+    return bool(pids)
 
 
 def _has_pages() -> bool:

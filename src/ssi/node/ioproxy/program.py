@@ -21,6 +21,8 @@ from ssi.node.userland.root import SYSROOT, USERLAND
 logger = logging.getLogger(__name__)
 
 PROGRAM = SYSROOT / "usr/lib/ssi/porter"
+PROCESS_NAMES = (PROGRAM.name, "ssi-worker", "ssi-holder")
+"""The I/O proxy, and those of its children that may outlive it (native/ioproxy/records.c)."""
 SOCKET = Path("/run/ssi/porter.sock")
 
 CONNECT_S = 60.0
