@@ -296,9 +296,10 @@ static void end_process(struct call *call)
 {
 	struct end *end = find_end(KIND_IPC, call->head.owner, call->head.value);
 
-	answer(call, 0, NULL, 0);
+	/* The answer comes last: without it, the caller repeats the call to the next I/O proxy. */
 	if (end)
 		close_end(end);
+	answer(call, 0, NULL, 0);
 }
 
 /* -- replicas ---------------------------------------------------------------------------------- */

@@ -166,8 +166,14 @@ static bool signal_workers(int number)
 
 static void adopt_helper(struct record *record)
 {
-	const int line = has_name(record->child, HELPER_NAME) ? fetch_line(record->child) : -1;
+	const bool is_alive = has_name(record->child, HELPER_NAME);
+	const int line = is_alive ? fetch_line(record->child) : -1;
 
+	/* Nothing else would ever end such an I/O helper. */
+	if (is_alive && line < 0) {
+		perror("porter: cannot take over an I/O helper");
+		(void)kill(record->child, SIGKILL);
+	}
 	if (line < 0) {
 		free_record(record);
 		return;

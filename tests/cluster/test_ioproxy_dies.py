@@ -198,6 +198,20 @@ def test_a_process_that_ends_just_before_its_ioproxy_releases_its_semaphore(shar
         home.do("rmid", ipc.SEMAPHORES, semaphores)
 
 
+def test_a_process_that_a_killed_ioproxy_has_only_noted_releases_its_semaphore(shared):
+    with ipc.using(shared, 1, 2, via=3) as [actor, home]:
+        semaphores = home.do("semget", 0x551C, 1)
+        home.do("setall", semaphores, [1])
+        # The I/O proxy creates this file first, and then notifies ssid.
+        run_in_ramdisk(shared, 1, f"touch /run/ssi/undo/{actor.do('getpid')}")
+        kill_ioproxy(shared, 1)
+        actor.lock(semaphores).result()
+        waiting = home.lock(semaphores)
+        actor.kill()
+        assert waiting.result() == 0
+        home.do("rmid", ipc.SEMAPHORES, semaphores)
+
+
 @pytest.mark.short
 def test_a_node_leaves_with_the_helper_of_an_earlier_ioproxy(shared):
     with ipc.using(shared, 3, 1, via=2) as [home, actor]:

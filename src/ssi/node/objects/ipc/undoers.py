@@ -42,11 +42,15 @@ class Undoers:
         self._tasks = Tasks()
         DIRECTORY.mkdir(mode=0o700, exist_ok=True)
         io_proxy.on_undo = self._watch
+        io_proxy.on_lost.append(self._watch_recorded_soon)
         ics.serve(HasEnded.answered_by(self._answer_ends))
         recovery.chores[Recovered.ALL].append(self._watch_recorded)
 
+    def _watch_recorded_soon(self) -> None:
+        self._tasks.spawn(self._watch_recorded())
+
     async def _watch_recorded(self) -> None:
-        """Watch the processes that the previous ssid watched."""
+        """Watch the processes that the previous ssid watched, or a killed I/O proxy has noted."""
         await self._io_proxy.wait_ready()  # until then, the I/O proxy reports no new file
         for path in DIRECTORY.iterdir():
             if int(path.name) not in self._living:
