@@ -410,7 +410,13 @@ void record_result(struct record *record, int64_t result, const void *data, size
 void free_record(struct record *record);
 /* Records the I/O helper of an end; false if there is no room. */
 bool record_helper(const struct end *end);
+/* An I/O helper calls this before each call. From then on, it outlives the I/O proxy. */
+void record_serving(void);
 void forget_helper(struct end *end);
+/* Whether a process has used SEM_UNDO here, even if its I/O helper has been killed since. */
+bool has_had_helper(uint32_t owner, uint32_t pid);
+/* Frees the record of an exited process's I/O helper. */
+void forget_process(uint32_t owner, uint32_t pid);
 
 /* -- connections by named Unix sockets: unix.c ---------------------------------------------------- */
 

@@ -271,6 +271,10 @@ static void do_with_undo(struct call *call)
 {
 	call->undoer = read_given(call).caller.pid;
 	call->end = find_end(KIND_IPC, call->head.owner, call->undoer);
+	if (!call->end && has_had_helper(call->head.owner, call->undoer)) {
+		answer(call, -EIO, NULL, 0);
+		return;
+	}
 	if (!call->end)
 		call->end = begin_undoer(call->head.owner, call->undoer);
 	if (call->end)
@@ -299,6 +303,7 @@ static void end_process(struct call *call)
 	/* The answer comes last: without it, the caller repeats the call to the next I/O proxy. */
 	if (end)
 		close_end(end);
+	forget_process(call->head.owner, call->head.value);
 	answer(call, 0, NULL, 0);
 }
 
@@ -611,8 +616,7 @@ static void attempt(struct call *call)
 	const uint8_t operation = call->head.operation;
 
 	if (is_helper) {
-		/* The I/O proxy has recorded this I/O helper before it passed on the first call. */
-		outlive_parent();
+		record_serving();
 		do_or_wait(call, perform, -1);
 		return;
 	}

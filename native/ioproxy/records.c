@@ -23,8 +23,8 @@ enum {
 
 enum record_state {
 	RECORD_FREE,
-	RECORD_UNDONE, /* the call has had no effect */
-	RECORD_BEGUN,  /* the system call may have taken effect */
+	RECORD_NO_EFFECT,
+	RECORD_BEGUN, /* the system call may have taken effect */
 	RECORD_DONE,
 	RECORD_HELPER,
 };
@@ -32,6 +32,7 @@ enum record_state {
 struct record {
 	_Atomic enum record_state state; /* written last, because the writer may be killed at any point */
 	_Atomic pid_t child;		 /* the worker while it makes the call, or the I/O helper */
+	_Atomic bool has_served;	 /* the I/O helper may own adjustments */
 	uint32_t owner, length, value;
 	uint64_t id; /* of the call, or the PID of the process that the I/O helper serves */
 	int64_t result;
@@ -70,6 +71,7 @@ static struct record *add_record(uint32_t owner, uint64_t id, enum record_state 
 	record->owner = owner;
 	record->id = id;
 	record->child = child;
+	record->has_served = false;
 	record->state = state;
 	return record;
 }
@@ -87,7 +89,7 @@ void do_once(struct call *call, worker_act *act)
 	struct record *record = find_record(call->head.owner, call->head.id, false);
 
 	if (!record)
-		record = add_record(call->head.owner, call->head.id, RECORD_UNDONE, 0);
+		record = add_record(call->head.owner, call->head.id, RECORD_NO_EFFECT, 0);
 	call->record = record;
 	if (!record) {
 		answer(call, -ENOMEM, NULL, 0);
@@ -123,7 +125,7 @@ void record_result(struct record *record, int64_t result, const void *data, size
 		memcpy(record->data, data, length);
 		record->length = (uint32_t)length;
 		record->result = result;
-		record->state = result < 0 ? RECORD_UNDONE : RECORD_DONE;
+		record->state = result < 0 ? RECORD_NO_EFFECT : RECORD_DONE;
 	}
 	record->child = 0;
 }
@@ -135,9 +137,42 @@ bool record_helper(const struct end *end)
 	return add_record(end->owner, end->number, RECORD_HELPER, end->helper);
 }
 
+void record_serving(void)
+{
+	static struct record *own;
+	const struct end *end = next_end(NULL, KIND_IPC);
+
+	/* The I/O proxy has recorded this I/O helper before it passed on the first call. */
+	if (!own)
+		own = find_record(end->owner, end->number, true);
+	if (!own)
+		_exit(1);
+	outlive_parent();
+	own->has_served = true;
+}
+
+/* The record stays until the process exits, because the process may count on semaphores that are now released. */
+static void record_helper_exit(struct record *record)
+{
+	if (record && record->has_served)
+		record->child = 0;
+	else
+		free_record(record);
+}
+
 void forget_helper(struct end *end)
 {
-	free_record(find_record(end->owner, end->number, true));
+	record_helper_exit(find_record(end->owner, end->number, true));
+}
+
+bool has_had_helper(uint32_t owner, uint32_t pid)
+{
+	return find_record(owner, pid, true);
+}
+
+void forget_process(uint32_t owner, uint32_t pid)
+{
+	free_record(find_record(owner, pid, true));
 }
 
 /* -- the records of an earlier I/O proxy -------------------------------------------------------- */
@@ -175,7 +210,7 @@ static void adopt_helper(struct record *record)
 		(void)kill(record->child, SIGKILL);
 	}
 	if (line < 0) {
-		free_record(record);
+		record_helper_exit(record);
 		return;
 	}
 	(void)add_end((struct end){

@@ -192,8 +192,9 @@ void on_worker(struct call *call)
 	if (got < 0)
 		return;
 	end_worker(call);
+	/* The call of a killed worker may have taken effect, and callers repeat a call after EINTR. */
 	if (!got)
-		packet.head = (struct frame){ .result = -EINTR };
+		packet.head = (struct frame){ .result = -EIO };
 	call->value = packet.head.value;
 	if (!kinds[call->head.kind]->take)
 		answer(call, packet.head.result, packet.data, packet.head.length);

@@ -184,6 +184,28 @@ def test_a_semaphore_stays_locked(shared, uid):
         home.do("rmid", ipc.SEMAPHORES, semaphores)
 
 
+KILL_HELPERS = """\
+for process in /proc/[0-9]*; do
+    grep -qsx ssi-holder $process/comm && kill -9 ${process#/proc/}
+done
+"""
+
+
+def test_a_process_cannot_unlock_a_semaphore_that_its_killed_helper_has_released(shared):
+    with ipc.using(shared, 1, 2) as [actor, home]:
+        for one in actor, home:
+            one.do("become", 1000)
+        semaphores = home.do("semget", 0x551D, 1)
+        home.do("setall", semaphores, [1])
+        actor.lock(semaphores).result()
+        run_in_ramdisk(shared, 2, KILL_HELPERS)
+        wait_until(lambda: actor.do("getall", semaphores, 1) == [1], "the kernel releases it")
+        with pytest.raises(Refused, match="EIO"):
+            actor.unlock(semaphores)
+        assert home.do("getall", semaphores, 1) == [1]
+        home.do("rmid", ipc.SEMAPHORES, semaphores)
+
+
 def test_a_process_that_ends_just_before_its_ioproxy_releases_its_semaphore(shared):
     with ipc.using(shared, 1, 2, via=3) as [actor, home]:
         semaphores = home.do("semget", 0x551A, 1)

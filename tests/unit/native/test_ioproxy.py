@@ -15,6 +15,7 @@ import errno
 import os
 import random
 import select
+import signal
 import socket
 import struct
 import subprocess
@@ -553,6 +554,59 @@ def test_a_node_that_is_lost_between_two_ioproxies_releases_its_semaphore(home, 
     home.kill()
     home.start(peers=[1])
     wait_for_semaphore(semaphore, GETVAL, 1)
+
+
+def kill_child(name):
+    """Kill the only process that has this name."""
+    [pid] = [
+        int(path.parent.name)
+        for path in Path("/proc").glob("[0-9]*/comm")
+        if path.read_text() == f"{name}\n"
+    ]
+    os.kill(pid, signal.SIGKILL)
+
+
+@confined
+def test_a_call_is_not_repeated_if_its_worker_is_killed(_home, _far):
+    """A program would repeat a call that fails with EINTR."""
+    queue = create_queue()
+    call = ipc_call(1, ioproxies.MSGSND, QUEUE | queue, MESSAGE)
+    call = dataclasses.replace(call, data=pack_caller() + MESSAGE)  # root may remove /kill
+    for _ in range(2):  # these fill the queue
+        sandbox.call_libc("msgsnd", queue, struct.pack("q", 2) + bytes(8192), 8192, 0)
+    leave_waiting(call)
+    Path("/kill").touch()
+    room = ctypes.create_string_buffer(8200)
+    for _ in range(2):
+        sandbox.call_libc("msgrcv", queue, room, 8192, ctypes.c_long(2), 0)
+    assert call_without_receipt(call).result == -errno.EIO
+    assert take_messages(queue) == [b"text"]
+
+
+def check_killed_helper(home, *, has_ioproxy):
+    semaphore = create_semaphore(1)
+    lock, unlock = (struct.pack("Hhh", 0, change, UNDO) for change in (-1, 1))
+    assert call_without_receipt(ipc_call(1, ioproxies.SEMOP, semaphore, lock)).result == 0
+    if not has_ioproxy:
+        home.kill()
+    kill_child("ssi-holder")
+    wait_for_semaphore(semaphore, GETVAL, 1)
+    if not has_ioproxy:
+        home.start()
+    for number in (2, 3):
+        home.ping()
+        refused = call_without_receipt(ipc_call(number, ioproxies.SEMOP, semaphore, unlock))
+        assert refused.result == -errno.EIO
+        home.replace()
+    assert sandbox.call_libc("semctl", semaphore, 0, GETVAL) == 1
+    call_without_receipt(ipc_call(4, ObjectOperation.ENDED, 0, value=7))
+    assert call_without_receipt(ipc_call(5, ioproxies.SEMOP, semaphore, lock)).result == 0
+
+
+@pytest.mark.parametrize("has_ioproxy", [False, True])
+def test_a_process_learns_that_its_helper_was_killed(program, has_ioproxy):
+    """The last call comes from a new process with the same PID."""
+    confined(lambda home, _far: check_killed_helper(home, has_ioproxy=has_ioproxy))(program)
 
 
 @confined
