@@ -46,6 +46,19 @@ class _Known:
     moving: dict[int, Candidate] = dataclasses.field(default_factory=dict)
 
 
+@dataclasses.dataclass(slots=True)
+class _GracePeriod:
+    """The time in which a thread that has waited for the nodes does not wait for them again."""
+
+    start_s: float
+    length_s: float
+    highest_pid: int
+    """The highest PID that the thread has looked at since its wait."""
+
+    def is_over(self, now_s: float) -> bool:
+        return now_s >= self.start_s + self.length_s
+
+
 OnChange = Callable[[Collection[int]], Awaitable[None]]
 
 
@@ -61,8 +74,8 @@ class RemoteRows:
         self._silent: set[int] = set()
         self._began = self._began_afresh = self._asked = 0.0
         """When the last round began, when the last with `afresh` began, and when one ended."""
-        self._spared: dict[int, float] = {}
-        """The time until which a thread does not wait for the nodes again."""
+        self._graces: dict[int, _GracePeriod] = {}
+        """By thread."""
         self._refreshing: asyncio.Task[set[int]] | None = None
 
     @property
@@ -122,15 +135,21 @@ class RemoteRows:
                 await _pause(thread)
             await self._join_round()
 
-    async def refresh_sparingly(self, thread: int) -> None:
-        """Like `refresh`, but a thread that has waited skips refreshes for twice as long."""
+    async def refresh_sparingly(self, pid: int, thread: int) -> None:
+        """Like `refresh`, but a thread that has waited skips refreshes for twice as long.
+
+        That time starts again with each higher PID. On a slow cluster, `ps` would otherwise make
+        all nodes scan all their processes for each process that it lists.
+        """
         began = time.monotonic()
-        if began < self._spared.get(thread, 0.0):
+        if (grace := self._graces.get(thread)) and not grace.is_over(began):
+            if pid > grace.highest_pid:
+                grace.start_s, grace.highest_pid = began, pid
             return
         await self.refresh()
         now = time.monotonic()
-        self._spared = {one: until for one, until in self._spared.items() if until > now}
-        self._spared[thread] = now + 2 * min(now - began, SILENT_S)
+        self._graces = {one: its for one, its in self._graces.items() if not its.is_over(now)}
+        self._graces[thread] = _GracePeriod(now, 2 * (now - began), pid)
 
     async def refresh_for(self, pid: int, home: int, thread: int) -> None:
         """Like `refresh_sparingly`, but the table then has process `pid`, however new it is.
@@ -141,7 +160,7 @@ class RemoteRows:
         while self._refreshing and not self.find(pid):
             await self._join_round()
         if self.find(pid):
-            await self.refresh_sparingly(thread)
+            await self.refresh_sparingly(pid, thread)
         while not self.find(pid):
             if self._refreshing:
                 await self._join_round()

@@ -335,7 +335,7 @@ class ProcTree:
             )
         place, node, row = await self._find(request.node)
         if not place.name:
-            await self._table.refresh_sparingly(request.pid)
+            await self._table.refresh_sparingly(place.pid, request.pid)
             place, node, row = await self._find(request.node)
         entry = self._remote(place, node, row)
         return fuse.pack_attributes(entry.attributes, entry.attributes_s)

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import os
 import re
 import signal
@@ -369,6 +370,58 @@ def test_a_silent_node_leaves_a_slow_reader_most_of_its_time(monkeypatch, op) ->
             await look(op, 8)
 
     asyncio.run(read())
+
+
+class SlowCluster:
+    """Node 1's /proc on a simulated clock. Node 2 has 50 processes, and answers after `wait_s`."""
+
+    def __init__(self, monkeypatch, wait_s):
+        self.now_s, self.wait_s, self.rounds = 100.0, wait_s, 0
+        self.pids = range(ROW.pid, ROW.pid + 50)
+        monkeypatch.setattr(table, "time", SimpleNamespace(monotonic=lambda: self.now_s))
+        cluster = Mock(node=1, state=Mock(view=Mock(alive=frozenset({1, 2}))))
+        locator = make_locator(hidden=set(self.pids))
+        ics = Mock(collect=self._collect)
+        parts = Parts(cluster, ics, locator, Movers(locator), Mock(), Mock())
+        self._tree = ProcTree(parts, Mock(notify=AsyncMock()))
+
+    async def _collect(self, *_):
+        self.now_s += self.wait_s
+        self.rounds += 1
+        rows = [dataclasses.replace(ROW, pid=pid) for pid in self.pids]
+        return [], LastRows(rows, [], "life", 1, whole=True, gone=[])
+
+    def look_at(self, pids, pause_s):
+        async def look():
+            for pid in pids:
+                self.now_s += pause_s
+                lookup = fuse.FuseRequest(1, fuse.Op.LOOKUP, fuse.ROOT, 0, 7, b"%d" % pid)
+                await self._tree.answer(lookup)
+
+        asyncio.run(look())
+
+
+@pytest.mark.parametrize(("wait_s", "pause_s"), [(1, 1), (8, 5)])
+def test_ps_does_not_ask_an_overloaded_cluster_again_and_again(monkeypatch, wait_s, pause_s):
+    cluster = SlowCluster(monkeypatch, wait_s)
+    cluster.look_at(cluster.pids, pause_s)
+    assert cluster.rounds == 2
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_program_that_polls_an_overloaded_cluster_sees_an_exit(monkeypatch, count):
+    cluster = SlowCluster(monkeypatch, 8)
+    polled = list(cluster.pids[:count])
+    cluster.look_at(polled * 2, 1)
+    cluster.pids = []
+    with pytest.raises(FileNotFoundError):
+        cluster.look_at(polled * (18 // count), 1)
+
+
+def test_a_loop_with_pauses_gets_new_rows_from_a_fast_cluster(monkeypatch):
+    cluster = SlowCluster(monkeypatch, 0.01)
+    cluster.look_at(cluster.pids, 1)
+    assert cluster.rounds == len(cluster.pids)
 
 
 def test_changes_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
