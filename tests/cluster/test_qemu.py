@@ -108,6 +108,24 @@ def test_a_node_that_waits_for_its_host_is_not_fenced(builder):
         assert cluster.status()[2]["pid"] == before[2]["pid"]
 
 
+COUNT_TIMER_INTERRUPTS = """
+for _ in 1 2 3 4; do timeout 20 awk 'BEGIN { for (;;); }' & done
+for pause in 8 5; do
+    sleep $pause
+    awk '$1 == "LOC:" { print $2 } FILENAME ~ /uptime/ { print $1 }' /proc/interrupts /proc/uptime
+done
+wait
+"""
+
+
+def test_only_the_tick_ends_the_time_slices_of_an_emulated_cpu(builder):
+    """The tick comes 100 times a second. A timer for each slice would add over 1000 interrupts."""
+    with started(builder, 1, "--accel", "tcg") as cluster:
+        counted = cluster.run(1, "sh", "-c", COUNT_TIMER_INTERRUPTS)
+    before, start_s, after, end_s = map(float, counted.split())
+    assert (after - before) / (end_s - start_s) < 400
+
+
 def test_only_parallel_threads_lose_updates():
     argv = [sys.executable, "-P", "-m", "pytest", "-pno:cacheprovider"]
     done = subprocess.run(

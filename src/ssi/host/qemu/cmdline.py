@@ -110,12 +110,14 @@ def _machine_argv(
     # A kernel that panics or reboots must exit: the host and the other nodes wait for its death.
     # The check of the timer fails on a busy host.
     common = "console=ttyS0", "quiet", "panic=-1", "no_timer_check"
+    # Time slices of under a millisecond waste much of an emulated CPU (sched-no-hrtick.patch).
+    scheduling = () if machine.uses_kvm else ("nohrtick",)
     return [
         PROGRAM,
         *("-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-sandbox", SANDBOX),
         *("-machine", BOARD, *(WITH_KVM if machine.uses_kvm else EMULATED), "-m", f"{memory_mib}M"),
         *("-kernel", _name_file(machine.kernel), "-initrd", _name_file(machine.ramdisk)),
-        *("-append", " ".join([*common, *parameters, *job.extra])),
+        *("-append", " ".join([*common, *scheduling, *parameters, *job.extra])),
         *("-chardev", "stdio,id=console,signal=off", "-serial", "chardev:console"),
         *("-chardev", f"socket,id=second,fd={second_line}", "-serial", "chardev:second"),
         *_list_ports(ports),
