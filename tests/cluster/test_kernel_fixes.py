@@ -132,6 +132,14 @@ def test_interrupted_flocks_over_a_slow_network(duo: Cluster, tmp_path: Path) ->
     assert "remwait" not in duo.run(1, "dmesg") + duo.run(2, "dmesg")
 
 
+@pytest.mark.short
+def test_locks_work_while_memory_is_short(duo):
+    duo.reset(1, 2)
+    case = "sh", "-ec", (CASES / "dlm-memory-reserves.sh").read_text(), "sh", "/srv"
+    with ThreadPoolExecutor() as pool:
+        assert list(pool.map(lambda node: duo.run(node, *case), (1, 2))) == ["ok\n"] * 2
+
+
 def test_data_in_a_mapped_hole_survives_a_crash(duo: Cluster, tmp_path: Path) -> None:
     duo.reset(1, 2)
     program = install_case(duo, "gfs2-fsync-log", tmp_path)

@@ -1,0 +1,24 @@
+#!/bin/sh -e
+# SPDX-License-Identifier: GPL-2.0-or-later
+# Locks keep working while the reserve for atomic allocations is used up.
+# Run as root on both nodes of a test cluster at the same time:
+#     dlm-memory-reserves.sh DIRECTORY_OF_GFS2
+# A faulty kernel logs a page allocation failure, and the script hangs on at least one node.
+limit=/proc/sys/vm/min_free_kbytes
+usual=$(cat $limit)
+total=$(awk '$1 == "MemTotal:" { print $2 }' /proc/meminfo)
+sparse=$(mktemp "$1/sparse.XXXXXX")
+truncate -s "${total}K" "$sparse"
+for file in 1 2 3 4; do
+    while [ -e "$sparse" ]; do echo x >>"$1/contended$file"; done &
+done
+for _ in $(seq 10); do
+    # With a full page cache, a higher limit fails atomic allocations until kswapd has run.
+    cat "$sparse" >/dev/null
+    echo $((total / 10)) >$limit
+    sleep 0.1
+    echo "$usual" >$limit
+done
+rm "$sparse"
+wait
+echo ok
