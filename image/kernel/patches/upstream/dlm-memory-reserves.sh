@@ -8,13 +8,14 @@ limit=/proc/sys/vm/min_free_kbytes
 usual=$(cat $limit)
 total=$(awk '$1 == "MemTotal:" { print $2 }' /proc/meminfo)
 sparse=$(mktemp "$1/sparse.XXXXXX")
-truncate -s "${total}K" "$sparse"
 for file in 1 2 3 4; do
     while [ -e "$sparse" ]; do echo x >>"$1/contended$file"; done &
 done
 for _ in $(seq 10); do
     # With a full page cache, a higher limit fails atomic allocations until kswapd has run.
-    cat "$sparse" >/dev/null
+    free=$(awk '$1 == "MemFree:" { print $2 }' /proc/meminfo)
+    truncate -s "+${free}K" "$sparse"
+    tail -c "$((free * 1024))" "$sparse" >/dev/null
     echo $((total / 10)) >$limit
     sleep 0.1
     echo "$usual" >$limit
