@@ -109,12 +109,16 @@ def test_a_node_that_waits_for_its_host_is_not_fenced(builder):
 
 
 COUNT_TIMER_INTERRUPTS = """
-for _ in 1 2 3 4; do timeout 20 awk 'BEGIN { for (;;); }' & done
-for pause in 8 5; do
-    sleep $pause
+count() {
     awk '$1 == "LOC:" { print $2 } FILENAME ~ /uptime/ { print $1 }' /proc/interrupts /proc/uptime
+}
+for n in 1 2 3 4; do
+    (: >/tmp/busy$n; while :; do :; done) &
+    busy="$busy $!"
+    until [ -e /tmp/busy$n ]; do :; done
 done
-wait
+count; sleep 5; count
+kill $busy
 """
 
 
