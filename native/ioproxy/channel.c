@@ -250,6 +250,8 @@ void take_reply(const struct frame *head, const void *data)
 			continue;
 		if (write(channel, data, head->length) < 0 && head->length >= sizeof(struct fuse_out_header))
 			write_interrupted(data);
+		if (request->saved)
+			request->saved->unique = 0;
 		end_request(request);
 		return;
 	}
@@ -274,7 +276,7 @@ static bool has_handle(const struct fuse_in_header *in)
 	}
 }
 
-static void decide(const struct fuse_in_header *in)
+static struct request *decide(const struct fuse_in_header *in)
 {
 	struct request *request = add_request(REQUEST_DECIDED, in, in->len);
 	const pid_t ghost = has_handle(in) ? find_ghost((pid_t)in->pid) : 0;
@@ -286,6 +288,33 @@ static void decide(const struct fuse_in_header *in)
 		request->about = REQUEST_OF_GHOST;
 	}
 	report_request(request);
+	return request;
+}
+
+static void report_close(struct saved_close *entry)
+{
+	const struct {
+		struct fuse_in_header head;
+		struct fuse_release_in in;
+	} release = {
+		.head = { .len = sizeof(release), .opcode = FUSE_RELEASE, .unique = entry->unique },
+		.in = { .fh = entry->handle },
+	};
+
+	decide(&release.head)->saved = entry;
+}
+
+/* A process that closes a ghost's descriptor does not wait for ssid to record the close, unless the table is full. */
+static void take_close(const struct fuse_in_header *in, uint64_t handle)
+{
+	struct saved_close *entry = save_close(in->unique, handle);
+
+	if (!entry) {
+		decide(in);
+		return;
+	}
+	report_close(entry);
+	say(in->unique, 0, NULL, 0, NULL, 0);
 }
 
 /* Answers immediately if the ioctl is unknown, or if the kernel has not fetched the argument yet. */
@@ -452,20 +481,17 @@ static void take_request(const struct fuse_in_header *in)
 	const uint64_t handle = *(const uint64_t *)(in + 1);
 	const bool is_far = has_handle(in) && kind_of(handle) != KIND_PROCESS;
 	const struct route *route = is_far ? find_route(handle) : NULL;
-	/* A process that closes a ghost's descriptor does not wait for ssid to record the close. */
-	const bool closes = in->opcode == FUSE_RELEASE && !in->nodeid && kind_of(handle) == KIND_FILE;
-	const uint64_t unique = in->unique;
 
 	if (in->opcode == FUSE_INTERRUPT)
 		interrupt(((const struct fuse_interrupt_in *)(in + 1))->unique);
+	else if (in->opcode == FUSE_RELEASE && !in->nodeid && kind_of(handle) == KIND_FILE)
+		take_close(in, handle);
 	else if (!is_far || (route && in->opcode == FUSE_READ && route->flags & ROUTE_DECIDED))
 		decide(in);
 	else if (route)
 		ask_there(in, handle, route);
 	else /* the handle led to a node that has died */
 		say(in->unique, -EIO, NULL, 0, NULL, 0);
-	if (closes)
-		say(unique, 0, NULL, 0, NULL, 0);
 }
 
 /* -- answers of other nodes ------------------------------------------------------------------------ */
@@ -573,6 +599,7 @@ void take_channel(int fd)
 		spare = new_request(MOST_REQUEST);
 		make_pipe(asked);
 		make_pipe(told);
+		load_closes(report_close);
 	}
 	begin_polled();
 }

@@ -28,6 +28,12 @@ enum request_state {
 	REQUEST_OURS,	 /* the same, for ssid */
 };
 
+/* A close that the kernel has been told is done, and that ssid has yet to record (closes.c). */
+struct saved_close {
+	_Atomic uint64_t unique; /* written last; 0 in a free entry */
+	uint64_t handle;
+};
+
 struct request {
 	struct request *next;
 	enum request_state state;
@@ -38,6 +44,7 @@ struct request {
 	struct frame head;	/* of the call */
 	size_t before, written; /* bytes written by earlier owner nodes, and so far by the current one */
 	void *whose;
+	struct saved_close *saved;
 	uint64_t *polled;  /* of a watch: the poll handle that the kernel wakes */
 	size_t at, length; /* where the call's data is in the packet */
 	unsigned char packet[];
@@ -61,6 +68,11 @@ void cancel_request(struct request *request);
 void end_request(struct request *request);
 /* Gives the outcome to the kernel, the relay or ssid, and ends the request. */
 void finish_request(struct request *request, int64_t result, const void *data, size_t length);
+
+/* Returns NULL if the table is full. */
+struct saved_close *save_close(uint64_t unique, uint64_t handle);
+/* Maps the table, and reports the closes that an earlier I/O proxy has left in it. */
+void load_closes(void (*report)(struct saved_close *));
 
 void answer_kernel(const struct request *request, int64_t result, const void *data, size_t length);
 /* Passes the request to ssid if the result needs a decision, and returns true then. */

@@ -11,7 +11,15 @@ import pytest
 
 from ssi.testing import wait_until
 from support import ipc, queues
-from support.clusters import FIND_IOPROXY, Cluster, find_ioproxy, run_in_ramdisk, set_fault
+from support.clusters import (
+    FIND_DAEMON,
+    FIND_IOPROXY,
+    SLOWNESS,
+    Cluster,
+    find_ioproxy,
+    run_in_ramdisk,
+    set_fault,
+)
 from support.fifos import Doing, Refused, acting
 
 
@@ -110,6 +118,33 @@ def test_a_device(shared: Cluster) -> None:
         assert actor.do("read", terminal, 10) == "word\n"
 
 
+CLOSE_AT_SIGNAL = """
+trap 'exec >&-; : >/srv/closed; exit' USR1
+echo $$
+while :; do :; done
+"""
+KILL_AFTER_CLOSE = f"""
+{FIND_DAEMON}
+porter=$({FIND_IOPROXY})
+kill -STOP $daemon
+kill -USR1 $pid
+until [ -e /sysroot/srv/closed ]; do sleep 0.1; done
+kill -9 $porter $daemon
+"""
+
+
+@pytest.mark.short
+def test_a_pipe_ends_although_ssid_had_not_recorded_the_writers_close(shared):
+    pipeline = f"onnode 2 sh -c {shlex.quote(CLOSE_AT_SIGNAL)} | cat"
+    try:
+        reader = shared.start(1, "sh", "-c", pipeline)
+        run_in_ramdisk(shared, 2, f"pid={int(reader.stdout.readline())}; {KILL_AFTER_CLOSE}")
+        assert reader.communicate(timeout=60 * SLOWNESS)[0] == b""
+        assert reader.returncode == 0
+    finally:
+        shared.reset(1, 2, 3)
+
+
 USERS = [0, pytest.param(1000, marks=pytest.mark.short)]
 """A child of the I/O proxy changes its IDs for a normal user, which clears its death signal."""
 
@@ -182,6 +217,63 @@ def test_a_semaphore_stays_locked(shared, uid):
         assert waiting.result() == 0
         assert home.do("getall", semaphores, 1) == [0]
         home.do("rmid", ipc.SEMAPHORES, semaphores)
+
+
+def check_killed_worker(cluster, actor, *call):
+    """Kill the worker in which the call waits on node 2."""
+    ioproxy = find_ioproxy(cluster, 2)
+
+    def list_children():
+        listed = run_in_ramdisk(cluster, 2, f"cat /proc/{ioproxy}/task/{ioproxy}/children")
+        return set(listed.out.split())
+
+    before = list_children()
+    waiting = actor.begin(*call)
+    waiting.wait_blocked()
+    [worker] = wait_until(lambda: list_children() - before, "a worker waits")
+    assert run_in_ramdisk(cluster, 2, f"cat /proc/{worker}/oom_score_adj").out.strip() == "-1000"
+    run_in_ramdisk(cluster, 2, f"kill -9 {worker}")
+    assert outcome(waiting) == "EIO"
+
+
+def test_a_killed_worker_of_a_system_v_queue(shared):
+    with ipc.using(shared, 1, 2) as [actor, home]:
+        queue = home.do("msgget", 0x551E)
+        check_killed_worker(shared, actor, "msgrcv", queue)
+        home.do("msgsnd", queue, 1, "word")
+        assert actor.do("msgrcv", queue) == [1, "word"]
+        home.do("rmid", ipc.QUEUE, queue)
+
+
+def test_a_killed_worker_of_a_posix_queue(shared):
+    with queues.using(shared, 1, 2) as [actor, home]:
+        queue = home.do("open", "/killed-worker", queues.CREAT | queues.RDWR)
+        ours = actor.do("open", "/killed-worker")
+        check_killed_worker(shared, actor, "receive", ours)
+        home.do("send", queue, "word")
+        assert actor.do("receive", ours) == [0, "word"]
+        home.do("unlink", "/killed-worker")
+
+
+def test_a_killed_worker_of_a_fifo(shared):
+    path = "/root/killed-worker-fifo"
+    shared.run(1, "mkfifo", path)
+    with acting(shared, 1, 2) as [actor, home]:
+        reading = home.do("open", path, os.O_RDONLY | os.O_NONBLOCK)
+        check_killed_worker(shared, actor, "open", path, os.O_RDONLY)
+        actor.do("write", actor.do("open", path, os.O_WRONLY), "word")
+        assert home.do("read", reading, 10) == "word"
+
+
+def test_a_killed_worker_of_a_socket(shared):
+    path = "/root/killed-worker-socket"
+    with acting(shared, 1, 2) as [client, server]:
+        listening = server.do("bind", path, "stream", 0)
+        server.do("connect", path)  # this fills the backlog
+        check_killed_worker(shared, client, "connect", path)
+        server.do("accept", listening)
+        client.do("write", client.do("connect", path), "word")
+        assert server.do("read", server.do("accept", listening), 10) == "word"
 
 
 KILL_HELPERS = """\

@@ -34,7 +34,7 @@ SEMOP, MSGSND, MSGRCV, SEND, RECEIVE, GETATTR = 16, 17, 18, 24, 25, 26
 """Operations that ssid never asks for."""
 SEMAPHORES, QUEUE = 0, 1 << 32
 """The kind of a System V object, in a frame's `end`."""
-FUSE_READ, FUSE_WRITE = 15, 16
+FUSE_READ, FUSE_WRITE, FUSE_RELEASE = 15, 16, 18
 TOKEN = bytes(range(32))
 MAX_PACKET = 1 << 19
 

@@ -610,6 +610,25 @@ def test_a_process_learns_that_its_helper_was_killed(program, has_ioproxy):
 
 
 @confined
+def test_the_next_ioproxy_reports_a_close_until_ssid_has_recorded_it(_home, far):
+    handle = ObjectKind.FILE << KIND_SHIFT | GHOST
+    closes = {
+        unique: pack_fuse(ioproxies.FUSE_RELEASE, unique, struct.pack("Q16x", handle + unique))
+        for unique in (2, 4)
+    }
+    kernel = far.open_channel()
+    for unique, request in closes.items():
+        kernel.send(request)
+        assert kernel.recv(999) == struct.pack("IiQ", 16, 0, unique)
+    far.send(Frame(Type.REPLY, id=2, data=struct.pack("IiQ", 16, 0, 2)))
+    far.ping()
+    far.replace()
+    kernel = far.open_channel()
+    repeated = Frame.unpack(far.receive())
+    assert (repeated.type, repeated.data) == (Type.REQUEST, closes[4])
+
+
+@confined
 def test_records_are_reused(_home, far):
     """There are more calls than an I/O proxy has records."""
     semaphore = create_semaphore(0)

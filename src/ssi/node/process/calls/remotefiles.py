@@ -207,7 +207,7 @@ class RemoteFiles(Owner):
 
     # -- opening -----------------------------------------------------------------------------------
 
-    async def reopen(self, thread: int) -> int | None:
+    async def reopen(self, thread: int, number: int) -> int | None:
         """Return the handle for a thread that opens the device by name.
 
         The name means the thread's terminal, or one of its descriptors, as /dev/stdout does.
@@ -220,7 +220,7 @@ class RemoteFiles(Owner):
             return None
         fd = STANDARD.index(match["name"]) if match["name"] else int(match["fd"])
         handle = await self._device.find_handle(read_caller(thread).pid, fd)
-        self._bodies.count(handle)
+        self._bodies.count(handle, number)
         return handle
 
     async def _open_terminal(self, thread: int) -> int | None:
@@ -243,6 +243,6 @@ class RemoteFiles(Owner):
             pid = parent_of(pid)
         return await self._locator.find_started(line)
 
-    def release(self, handle: int) -> None:
+    def release(self, handle: int, number: int) -> None:
         """Record that one descriptor of this handle is closed."""
-        self._bodies.release(handle)
+        self._bodies.release(handle, number)

@@ -118,8 +118,8 @@ class DeviceCall(Value):
 Notify = Callable[[], None]
 """A callback for when a polled descriptor has events."""
 
-Reopen = Callable[[int], Awaitable[int | None]]
-"""Returns the handle for a thread that opens the device by name; None refuses the open."""
+Reopen = Callable[[int, int], Awaitable[int | None]]
+"""Takes the thread and the request number of an open by name; returns a handle, or None."""
 
 
 class _PassedRequest(fuse.FuseRequest):
@@ -152,8 +152,8 @@ class Owner:
     async def cancel(self, wanted: DeviceCall) -> None:
         """Interrupt a pending request."""
 
-    def release(self, handle: int) -> None:
-        """Record that one descriptor of this handle is closed."""
+    def release(self, handle: int, number: int, /) -> None:
+        """Record that the kernel's request `number` has closed one descriptor of this handle."""
 
 
 class Opener(Protocol):
@@ -352,7 +352,7 @@ class Device:
         if handle is not None:
             faults.hit("device-opening")
         if handle is None and self._reopen:
-            handle = await self._reopen(request.pid)
+            handle = await self._reopen(request.pid, request.number)
         if handle is None:
             raise OSError(errno.ENXIO, "the name stands for no descriptor")
         return fuse.pack_open(handle, DIRECT_IO)
@@ -364,7 +364,7 @@ class Device:
             return await self._pass_on(kind, request)
         if request.node:
             return await self._pass_on(ObjectKind.FIFO, request)
-        self.owners[kind].release(handle)
+        self.owners[kind].release(handle, request.number)
         return b""
 
     def _remember_polled(self, handle: int, kernel_handle: int) -> None:

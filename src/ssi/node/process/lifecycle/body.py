@@ -16,6 +16,12 @@ from ssi.node.process.lifecycle.effects import Do, Send
 from ssi.node.process.lifecycle.orders import CONTINUED, is_final
 from ssi.node.process.lifecycle.table import Boots, TableEntry
 
+MOST_COUNTED = 64
+"""The number of recent opens and closes that a body remembers.
+
+The kernel's request for one can come again after a restart of ssid or of the I/O proxy.
+"""
+
 
 class BodyPhase(enum.StrEnum):
     """The stage of a body's life."""
@@ -76,6 +82,7 @@ class Body(TableEntry):
         "doomed",
         "hangs_up",
         "handles",
+        "counted",
         "twins",
         "held",
         "ghost_pid",
@@ -118,6 +125,8 @@ class Body(TableEntry):
     """
     handles: dict[int, int] = field(default_factory=dict)
     """How often each of the ghost's descriptors is open here."""
+    counted: tuple[int, ...] = ()
+    """The kernel's request numbers of the last opens and closes that `handles` includes."""
     twins: dict[int, list[int]] = field(default_factory=dict)
     """Duplicates of a descriptor: all are closed with it."""
     ghost_pid: int = 0
@@ -289,7 +298,12 @@ def on_return(body: Body, new: Body) -> Body:
     """The process arrives again, while other processes here still have handles of `body`."""
     handles = {fd: count for fd, count in body.handles.items() if count}
     return replace(
-        new, serial=body.serial, before=BodyPhase.OVER, handles=handles, twins=body.twins
+        new,
+        serial=body.serial,
+        before=BodyPhase.OVER,
+        handles=handles,
+        counted=body.counted,
+        twins=body.twins,
     )
 
 
@@ -323,6 +337,7 @@ def split_handles(body: Body) -> Body:
         BodyPhase.OVER,
         job="",
         handles=body.handles,
+        counted=body.counted,
         twins=body.twins,
         closing=body.closing,
     )
@@ -454,16 +469,22 @@ def on_ghost_kept(body: Body) -> Body:
     return replace(body, held=False)
 
 
-def on_open(body: Body, fd: int) -> Body:
-    """A process here has opened one of the ghost's descriptors."""
-    return replace(body, handles={**body.handles, fd: body.handles.get(fd, 0) + 1})
+def _count(body: Body, fd: int, change: int, number: int) -> Body:
+    handles = {**body.handles, fd: body.handles.get(fd, 0) + change}
+    counted = (*body.counted, number)[-MOST_COUNTED:] if number else body.counted
+    return replace(body, handles=handles, counted=counted)
 
 
-def on_close(body: Body, fd: int) -> Body:
-    """A process here has closed one of the ghost's descriptors, which the kernel reports once."""
-    if not body.handles.get(fd):
+def on_open(body: Body, fd: int, number: int) -> Body:
+    """A process here has opened one of the ghost's descriptors. `number` is the request's, or 0."""
+    return body if number in body.counted else _count(body, fd, 1, number)
+
+
+def on_close(body: Body, fd: int, number: int) -> Body:
+    """A process here has closed one of the ghost's descriptors. `number` is the request's."""
+    if not body.handles.get(fd) or number in body.counted:
         return body
-    body = replace(body, handles={**body.handles, fd: body.handles[fd] - 1})
+    body = _count(body, fd, -1, number)
     if body.handles[fd]:
         return body
     wait = Wait.NONE if body.wait is Wait.OVER and body.status is None else body.wait

@@ -419,13 +419,13 @@ class Bodies(Driver[Body]):
         """Return the handle of a ghost's descriptor."""
         return body.now.serial << FD_BITS | fd
 
-    def count(self, handle: int) -> None:
-        """Record that a descriptor of this handle has been opened."""
+    def count(self, handle: int, number: int = 0) -> None:
+        """Record that a descriptor of this handle has been opened, once for a request's number."""
         if (body := self._by_serial.get(handle >> FD_BITS)) is None:
             raise OSError(errno.EIO, "the body has ended")
-        self.apply(body, life.on_open, handle & FD_MASK)
+        self.apply(body, life.on_open, handle & FD_MASK, number)
 
-    def release(self, handle: int) -> None:
-        """Record that one descriptor of this handle is closed."""
+    def release(self, handle: int, number: int) -> None:
+        """Record that the kernel's request `number` has closed one descriptor of this handle."""
         if body := self._by_serial.get(handle >> FD_BITS):
-            self.apply(body, life.on_close, handle & FD_MASK)
+            self.apply(body, life.on_close, handle & FD_MASK, number)

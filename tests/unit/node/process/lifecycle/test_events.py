@@ -119,9 +119,9 @@ def test_an_arriving_body_of_a_dead_home_hangs_up_when_it_runs(home):
 
 def test_one_request_reports_the_closes_and_the_end_of_an_exiting_body():
     table = Recorded(body.Body("id", 1, 1, body.BodyPhase.HERE, pid=PID, handles={0: 1, 1: 1}))
-    assert not table.ask(body.on_close, 0)
+    assert not table.ask(body.on_close, 0, 2)
     assert not table.ask(body.on_status, EXITED)
-    assert not table.ask(body.on_close, 1)
+    assert not table.ask(body.on_close, 1, 4)
     (send,) = table.ask(body.on_groups_reported)
     assert send.request == messages.BodyChanged("id", EXITED, False)
     assert table.take(body.on_answer, send, None) == [Do.RELEASE, Do.REMOVE]
@@ -132,7 +132,17 @@ def test_a_failed_return_leaves_the_children_their_descriptors():
     table.take(body.on_return, body.Body("id", 1, 2, body.BodyPhase.ARRIVING))
     table.take(body.on_drop)
     assert (table.get("id"), table.cell.now.serial) == (table.cell, 1)
-    assert table.ask(body.on_close, 1) == [Send(1, messages.DescriptorClosed("id", 1))]
+    assert table.ask(body.on_close, 1, 2) == [Send(1, messages.DescriptorClosed("id", 1))]
+
+
+@pytest.mark.parametrize(("opens", "closes"), [(2, 1), (1, 2)])
+def test_a_repeated_open_or_close_counts_once(opens, closes):
+    table = Recorded(body.Body("id", 1, 1, body.BodyPhase.OVER, handles={1: 1}))
+    for _ in range(opens):
+        assert not table.ask(body.on_open, 1, 2)
+    for _ in range(closes):
+        assert not table.ask(body.on_close, 1, 4)
+    assert table.ask(body.on_close, 1, 6) == [Send(1, messages.DescriptorClosed("id", 1))]
 
 
 def test_a_group_that_its_home_has_forgotten_is_reported_again():
