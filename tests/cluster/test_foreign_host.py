@@ -208,7 +208,7 @@ def test_both_packages_have_the_docs_and_the_examples(packages):
 
 def test_the_debian_package_has_the_libraries_that_debians_python_needs(packages, tmp_path):
     subprocess.run(["dpkg-deb", "-x", *packages.glob("*.deb"), tmp_path], check=True)
-    script = "import rich.table, shtab, starlette.applications, urwid, uvicorn, wsproto"
+    script = "import rich.table, shtab, starlette.applications, urwid, uvicorn, websockets"
     library = tmp_path / "usr/lib/ssi"
     subprocess.run(["/usr/bin/python3", "-ESc", script], cwd=library, check=True)
 

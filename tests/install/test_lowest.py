@@ -12,7 +12,7 @@ from ssi.host.paths import TOP
 
 RUNNERS = "hypothesis", "pytest", "pytest-timeout", "pexpect"
 USERS = "cli/test_table.py", "cli/test_completion.py", "web/test_authentication.py"
-"""The unit tests that use rich, shtab, starlette, uvicorn and wsproto."""
+"""The unit tests that use rich, shtab, starlette, uvicorn and websockets."""
 
 OTHERS = """
 import io, urwid, zstandard

@@ -34,7 +34,7 @@ from ssi.host.packages import Need, read_packages
 from ssi.host.paths import IS_PACKAGE, SHIPPED
 from ssi.host.trial import Trial, temporary_cache, try_kernel, try_switch, try_uplink
 
-MODULES = ("rich", "shtab", "zstandard", "urwid", "starlette", "uvicorn", "wsproto")
+MODULES = ("rich", "shtab", "zstandard", "urwid", "starlette", "uvicorn", "websockets")
 
 
 def _check_python() -> Check:

@@ -128,7 +128,7 @@ def make_server(site: Website, cert: Path | None, key: Path | None) -> uvicorn.S
         proxy_headers=False,
         lifespan="off",
         log_level="warning",
-        ws="wsproto",
+        ws="websockets-sansio",
         ws_max_size=MAX_MESSAGE,
         ws_ping_timeout=ASLEEP_S,
         ws_per_message_deflate=False,

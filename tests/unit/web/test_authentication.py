@@ -11,16 +11,15 @@ import socket
 import threading
 
 import pytest
-import wsproto
-from wsproto.events import AcceptConnection, CloseConnection, Request, TextMessage
-from wsproto.frame_protocol import CloseReason
+from websockets import CloseCode, ConnectionClosed
+from websockets.sync.client import connect
 
 from ssi.common.errors import Denied
 from ssi.web import server
 from ssi.web.authentication import Authenticator
 
 SECRET = "mole-hill-77"
-HELLO = TextMessage(json.dumps({"secret": SECRET}))
+HELLO = json.dumps({"secret": SECRET})
 
 
 @pytest.fixture
@@ -41,26 +40,14 @@ def port(tmp_path, monkeypatch):
 
 def post(port, origin):
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as line:
-        line.request("POST", "/action", HELLO.data, {"Origin": origin})
+        line.request("POST", "/action", HELLO, {"Origin": origin})
         return json.load(line.getresponse())["error"]
 
 
-def open_channel(port, origin, hello=HELLO):
-    """Return the server's first error, or the code with which the server closes."""
-    client = wsproto.WSConnection(wsproto.ConnectionType.CLIENT)
-    with socket.create_connection(("127.0.0.1", port), 60) as line:
-        headers = [(b"Origin", origin.encode())]
-        line.sendall(client.send(Request(f"127.0.0.1:{port}", "/channel", extra_headers=headers)))
-        while data := line.recv(4096):
-            client.receive_data(data)
-            for event in client.events():
-                if isinstance(event, AcceptConnection):
-                    line.sendall(client.send(hello))
-                elif isinstance(event, TextMessage):
-                    return json.loads(event.data)["error"]
-                elif isinstance(event, CloseConnection):
-                    return event.code
-    return None
+def open_channel(port, origin):
+    with connect(f"ws://127.0.0.1:{port}/channel", origin=origin, proxy=None) as channel:
+        channel.send(HELLO)
+        return json.loads(channel.recv(60))["error"]
 
 
 @pytest.mark.parametrize("ask", [post, open_channel])
@@ -71,8 +58,12 @@ def test_only_the_servers_own_page_may_try_the_secret(port, ask):
 
 
 def test_the_server_does_not_collect_an_endless_message(port):
-    endless = TextMessage("x" * (server.MAX_MESSAGE + 1), message_finished=False)
-    assert open_channel(port, f"http://127.0.0.1:{port}", endless) == CloseReason.MESSAGE_TOO_BIG
+    with connect(f"ws://127.0.0.1:{port}/channel", proxy=None) as channel:
+        with channel.send_context():
+            channel.protocol.send_text(b"x" * (server.MAX_MESSAGE + 1), fin=False)
+        with pytest.raises(ConnectionClosed) as closed:
+            channel.recv(60)
+    assert closed.value.rcvd.code == CloseCode.MESSAGE_TOO_BIG
 
 
 def test_all_strangers_share_one_guess_and_do_not_delay_the_owner(monkeypatch):
