@@ -3,9 +3,13 @@
 # Locks keep working while the reserve for atomic allocations is used up.
 # Run as root on both nodes of a test cluster at the same time:
 #     dlm-memory-reserves.sh DIRECTORY_OF_GFS2
-# A faulty kernel logs a page allocation failure, and the script hangs on at least one node.
+# A faulty kernel logs a page allocation failure, and a node hangs or panics.
 limit=/proc/sys/vm/min_free_kbytes
 usual=$(cat $limit)
+# A boost would multiply the higher limit, and the OOM killer would run on a small node.
+boost=/proc/sys/vm/watermark_boost_factor
+usual_boost=$(cat $boost)
+echo 0 >$boost
 total=$(awk '$1 == "MemTotal:" { print $2 }' /proc/meminfo)
 sparse=$(mktemp "$1/sparse.XXXXXX")
 for file in 1 2 3 4; do
@@ -20,6 +24,7 @@ for _ in $(seq 10); do
     sleep 0.1
     echo "$usual" >$limit
 done
+echo "$usual_boost" >$boost
 rm "$sparse"
 wait
 echo ok
