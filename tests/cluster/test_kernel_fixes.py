@@ -132,7 +132,8 @@ def test_interrupted_flocks_over_a_slow_network(duo: Cluster, tmp_path: Path) ->
     assert "remwait" not in duo.run(1, "dmesg") + duo.run(2, "dmesg")
 
 
-def test_locks_work_while_memory_is_short(duo):
+@pytest.mark.short
+def test_locks_and_swap_work_while_memory_is_short(duo):
     duo.reset(1, 2)
     case = "sh", "-ec", (CASES / "dlm-memory-reserves.sh").read_text(), "sh", "/srv"
     with ThreadPoolExecutor() as pool:

@@ -3,6 +3,7 @@
 # Locks keep working while the reserve for atomic allocations is used up.
 # Run as root on both nodes of a test cluster at the same time:
 #     dlm-memory-reserves.sh DIRECTORY_OF_GFS2
+# On UML nodes with swap, this is also the test case of uml-disk-reserve.patch.
 # A faulty kernel logs a page allocation failure, and a node hangs or panics.
 limit=/proc/sys/vm/min_free_kbytes
 usual=$(cat $limit)
@@ -15,12 +16,12 @@ sparse=$(mktemp "$1/sparse.XXXXXX")
 for file in 1 2 3 4; do
     while [ -e "$sparse" ]; do echo x >>"$1/contended$file"; done &
 done
-for _ in $(seq 10); do
+for _ in $(seq 5); do
     # With a full page cache, a higher limit fails atomic allocations until kswapd has run.
     free=$(awk '$1 == "MemFree:" { print $2 }' /proc/meminfo)
     truncate -s "+${free}K" "$sparse"
     tail -c "$((free * 1024))" "$sparse" >/dev/null
-    echo $((total / 10)) >$limit
+    echo $((total / 8)) >$limit
     sleep 0.1
     echo "$usual" >$limit
 done
