@@ -10,6 +10,7 @@ usual=$(cat $limit)
 # A boost would multiply the higher limit, and the OOM killer would run on a small node.
 boost=/proc/sys/vm/watermark_boost_factor
 usual_boost=$(cat $boost)
+trap 'echo "$usual" >$limit; echo "$usual_boost" >$boost' EXIT
 echo 0 >$boost
 total=$(awk '$1 == "MemTotal:" { print $2 }' /proc/meminfo)
 sparse=$(mktemp "$1/sparse.XXXXXX")
@@ -25,7 +26,6 @@ for _ in $(seq 5); do
     sleep 0.1
     echo "$usual" >$limit
 done
-echo "$usual_boost" >$boost
 rm "$sparse"
 wait
 echo ok
