@@ -302,6 +302,8 @@ static void report_close(struct saved_close *entry)
 	};
 
 	decide(&release.head)->saved = entry;
+	/* The write fails if an earlier I/O proxy has answered already. */
+	say(entry->unique, 0, NULL, 0, NULL, 0);
 }
 
 /* A process that closes a ghost's descriptor does not wait for ssid to record the close, unless the table is full. */
@@ -309,12 +311,10 @@ static void take_close(const struct fuse_in_header *in, uint64_t handle)
 {
 	struct saved_close *entry = save_close(in->unique, handle);
 
-	if (!entry) {
+	if (entry)
+		report_close(entry);
+	else
 		decide(in);
-		return;
-	}
-	report_close(entry);
-	say(in->unique, 0, NULL, 0, NULL, 0);
 }
 
 /* Answers immediately if the ioctl is unknown, or if the kernel has not fetched the argument yet. */
@@ -593,14 +593,15 @@ void take_channel(int fd)
 	close_one(channel);
 	channel = fd;
 	(void)fcntl(fd, F_SETFL, fcntl(fd, F_GETFL) | O_NONBLOCK);
-	/* The kernel repeats the requests that an earlier I/O proxy left unanswered. */
-	(void)!write(fd, &again, sizeof(again));
 	if (!spare) {
 		spare = new_request(MOST_REQUEST);
 		make_pipe(asked);
 		make_pipe(told);
+		/* This answers the saved closes, so that the kernel does not repeat them as well. */
 		load_closes(report_close);
 	}
+	/* The kernel repeats the requests that an earlier I/O proxy left unanswered. */
+	(void)!write(fd, &again, sizeof(again));
 	begin_polled();
 }
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 import shlex
 
@@ -141,6 +142,56 @@ def test_a_pipe_ends_although_ssid_had_not_recorded_the_writers_close(shared):
         run_in_ramdisk(shared, 2, f"pid={int(reader.stdout.readline())}; {KILL_AFTER_CLOSE}")
         assert reader.communicate(timeout=60 * SLOWNESS)[0] == b""
         assert reader.returncode == 0
+    finally:
+        shared.reset(1, 2, 3)
+
+
+CLOSE_MANY_AT_SIGNAL = """
+import os, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+descriptors = [os.open("/dev/stdout", os.O_WRONLY) for _ in range(100)]
+print(os.getpid(), flush=True)
+signal.sigwait([signal.SIGUSR1])
+for fd in descriptors:
+    os.close(fd)
+open("/srv/all-closed", "w").close()
+signal.sigwait([signal.SIGUSR1])
+for number in range(300):
+    with open("/dev/stdout", "w") as output:
+        print(number, file=output)
+signal.sigwait([signal.SIGUSR1])
+"""
+HOLD_REPLIES = f"""
+{FIND_DAEMON}
+kill -STOP $daemon
+kill -USR1 $pid
+until [ -e /sysroot/srv/all-closed ]; do sleep 0.1; done
+kill -STOP $porter
+kill -CONT $daemon
+"""
+
+
+def read_body(cluster, node, pid):
+    """Return the record that ssid has saved for a process from another node."""
+    lines = run_in_ramdisk(cluster, node, "head -qn1 /run/ssi/bodies/*").out.splitlines()
+    return next(record for record in map(json.loads, lines) if record["pid"] == pid)
+
+
+@pytest.mark.short
+def test_many_repeated_closes_leave_the_last_descriptor_open(shared):
+    """The I/O proxy dies after ssid has recorded the closes, and before it has read the replies."""
+    try:
+        writer = shared.start(1, "onnode", "2", "python3", "-c", CLOSE_MANY_AT_SIGNAL)
+        pid, ioproxy = int(writer.stdout.readline()), find_ioproxy(shared, 2)
+        run_in_ramdisk(shared, 2, f"pid={pid} porter={ioproxy}; {HOLD_REPLIES}")
+        wait_until(lambda: read_body(shared, 2, pid)["handles"]["1"] == 1, "ssid has the closes")
+        run_in_ramdisk(shared, 2, f"kill -9 {ioproxy}; kill -USR1 {pid}")
+        for number in range(300):
+            assert writer.stdout.readline() == b"%d\n" % number
+        # ssid forgets the requests that cannot come again.
+        assert len(read_body(shared, 2, pid)["counted"]) < 300
+        run_in_ramdisk(shared, 2, f"kill -USR1 {pid}")
+        assert writer.wait(timeout=60 * SLOWNESS) == 0
     finally:
         shared.reset(1, 2, 3)
 

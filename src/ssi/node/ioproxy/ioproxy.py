@@ -257,7 +257,7 @@ class IoProxy:
         return await self.do_for(Home(self._cluster.node, self._cluster.boot).owner, call, fds)
 
     async def settle(self) -> None:
-        """Return when the I/O proxy has handled all frames sent so remote."""
+        """Return when the I/O proxy has handled all frames sent so far."""
         await self.do_own(Frame(Type.CALL, ObjectKind.IPC, ObjectOperation.ENDED))
 
     async def ask(self, owner: int, call: Frame, number: int = 0) -> Frame:

@@ -148,7 +148,7 @@ class Pidfds(Owner):
             self._polled.setdefault(handle, []).append(notify)
         return Result(0)
 
-    def release(self, handle: int, _number: int) -> None:
+    def release(self, handle: int, _request_number: int) -> None:
         """Stop watching the process; the pollers of its other pidfds poll again."""
         self._ended.discard(handle)
         for notify in self._polled.pop(handle, []):

@@ -47,6 +47,9 @@ MAX_READ = 64 * 1024
 AGAIN = 1 << 56
 """A bit set in the number of a call that ssid makes for a request."""
 
+ANSWERED_BATCH = 64
+"""The number of replies after which ssid checks that the I/O proxy has read them."""
+
 TERMINAL = "/dev/tty"
 STANDARD = ("stdin", "stdout", "stderr")
 DESCRIPTOR = re.compile(
@@ -101,6 +104,10 @@ class RemoteFiles(Owner):
         self._device = device
         device.owners[ObjectKind.FILE] = self
         self._parent_proxies = locator.parent_proxies
+        self._answered: set[int] = set()
+        """The requests whose replies ssid has sent to the current I/O proxy."""
+        device.on_answered.append(self._on_answered)
+        self._io_proxy.on_lost.append(self._answered.clear)
 
     def _stop(self, wanted: DeviceCall, number: signal.Signals) -> int:
         if wanted.about & About.OF_GHOST:
@@ -207,7 +214,7 @@ class RemoteFiles(Owner):
 
     # -- opening -----------------------------------------------------------------------------------
 
-    async def reopen(self, thread: int, number: int) -> int | None:
+    async def reopen(self, thread: int, request_number: int) -> int | None:
         """Return the handle for a thread that opens the device by name.
 
         The name means the thread's terminal, or one of its descriptors, as /dev/stdout does.
@@ -220,7 +227,7 @@ class RemoteFiles(Owner):
             return None
         fd = STANDARD.index(match["name"]) if match["name"] else int(match["fd"])
         handle = await self._device.find_handle(read_caller(thread).pid, fd)
-        self._bodies.count(handle, number)
+        self._bodies.count(handle, request_number)
         return handle
 
     async def _open_terminal(self, thread: int) -> int | None:
@@ -243,6 +250,19 @@ class RemoteFiles(Owner):
             pid = parent_of(pid)
         return await self._locator.find_started(line)
 
-    def release(self, handle: int, number: int) -> None:
+    def release(self, handle: int, request_number: int) -> None:
         """Record that one descriptor of this handle is closed."""
-        self._bodies.release(handle, number)
+        self._bodies.release(handle, request_number)
+
+    async def _on_answered(self, request_number: int) -> None:
+        """Let the bodies forget a batch of requests, once the I/O proxy has read the replies.
+
+        If the I/O proxy dies, the device cancels this call, and the bodies keep the numbers.
+        """
+        self._answered.add(request_number)
+        if len(self._answered) < ANSWERED_BATCH:
+            return
+        batch = self._answered.copy()
+        self._answered.clear()
+        await self._io_proxy.settle()
+        self._bodies.forget_requests(batch)

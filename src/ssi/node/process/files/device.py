@@ -152,8 +152,8 @@ class Owner:
     async def cancel(self, wanted: DeviceCall) -> None:
         """Interrupt a pending request."""
 
-    def release(self, handle: int, number: int, /) -> None:
-        """Record that the kernel's request `number` has closed one descriptor of this handle."""
+    def release(self, handle: int, request_number: int, /) -> None:
+        """Record that a request of the kernel has closed one descriptor of this handle."""
 
 
 class Opener(Protocol):
@@ -204,7 +204,7 @@ class Device:
         self.owners: dict[ObjectKind, Owner] = {}
         self.openers: dict[ObjectKind, Opener] = {}
         self.on_answered: list[Callable[[int], Awaitable[None]]] = []
-        """Callbacks for when the kernel has a request's answer, and will not repeat the request."""
+        """Callbacks for when ssid has sent the reply to a request to the I/O proxy."""
         self._reopen: Reopen | None = None
         self._fd = -1
         self._opening: dict[int, int] = {}

@@ -16,12 +16,6 @@ from ssi.node.process.lifecycle.effects import Do, Send
 from ssi.node.process.lifecycle.orders import CONTINUED, is_final
 from ssi.node.process.lifecycle.table import Boots, TableEntry
 
-MOST_COUNTED = 64
-"""The number of recent opens and closes that a body remembers.
-
-The kernel's request for one can come again after a restart of ssid or of the I/O proxy.
-"""
-
 
 class BodyPhase(enum.StrEnum):
     """The stage of a body's life."""
@@ -126,7 +120,10 @@ class Body(TableEntry):
     handles: dict[int, int] = field(default_factory=dict)
     """How often each of the ghost's descriptors is open here."""
     counted: tuple[int, ...] = ()
-    """The kernel's request numbers of the last opens and closes that `handles` includes."""
+    """The request numbers of the opens and closes that `handles` includes, and that may come again.
+
+    A request is repeated after a restart of ssid or of the I/O proxy.
+    """
     twins: dict[int, list[int]] = field(default_factory=dict)
     """Duplicates of a descriptor: all are closed with it."""
     ghost_pid: int = 0
@@ -469,26 +466,31 @@ def on_ghost_kept(body: Body) -> Body:
     return replace(body, held=False)
 
 
-def _count(body: Body, fd: int, change: int, number: int) -> Body:
+def _count(body: Body, fd: int, change: int, request_number: int) -> Body:
     handles = {**body.handles, fd: body.handles.get(fd, 0) + change}
-    counted = (*body.counted, number)[-MOST_COUNTED:] if number else body.counted
+    counted = (*body.counted, request_number) if request_number else body.counted
     return replace(body, handles=handles, counted=counted)
 
 
-def on_open(body: Body, fd: int, number: int) -> Body:
-    """A process here has opened one of the ghost's descriptors. `number` is the request's, or 0."""
-    return body if number in body.counted else _count(body, fd, 1, number)
+def on_open(body: Body, fd: int, request_number: int) -> Body:
+    """One of the ghost's descriptors has been opened here. An open with number 0 always counts."""
+    return body if request_number in body.counted else _count(body, fd, 1, request_number)
 
 
-def on_close(body: Body, fd: int, number: int) -> Body:
-    """A process here has closed one of the ghost's descriptors. `number` is the request's."""
-    if not body.handles.get(fd) or number in body.counted:
+def on_close(body: Body, fd: int, request_number: int) -> Body:
+    """A process here has closed one of the ghost's descriptors."""
+    if not body.handles.get(fd) or request_number in body.counted:
         return body
-    body = _count(body, fd, -1, number)
+    body = _count(body, fd, -1, request_number)
     if body.handles[fd]:
         return body
     wait = Wait.NONE if body.wait is Wait.OVER and body.status is None else body.wait
     return replace(body, closing=body.closing + _list_closing(body, [fd]), wait=wait)
+
+
+def on_requests_finished(body: Body, request_numbers: Collection[int]) -> Body:
+    """The I/O proxy has read the replies to these requests, so they cannot come again."""
+    return replace(body, counted=tuple(one for one in body.counted if one not in request_numbers))
 
 
 def on_lend(body: Body, group: int) -> Body:

@@ -419,13 +419,18 @@ class Bodies(Driver[Body]):
         """Return the handle of a ghost's descriptor."""
         return body.now.serial << FD_BITS | fd
 
-    def count(self, handle: int, number: int = 0) -> None:
-        """Record that a descriptor of this handle has been opened, once for a request's number."""
+    def count(self, handle: int, request_number: int = 0) -> None:
+        """Record that a descriptor of this handle has been opened, once for each request."""
         if (body := self._by_serial.get(handle >> FD_BITS)) is None:
             raise OSError(errno.EIO, "the body has ended")
-        self.apply(body, life.on_open, handle & FD_MASK, number)
+        self.apply(body, life.on_open, handle & FD_MASK, request_number)
 
-    def release(self, handle: int, number: int) -> None:
-        """Record that the kernel's request `number` has closed one descriptor of this handle."""
+    def release(self, handle: int, request_number: int) -> None:
+        """Record that a descriptor of this handle has been closed, once for each request."""
         if body := self._by_serial.get(handle >> FD_BITS):
-            self.apply(body, life.on_close, handle & FD_MASK, number)
+            self.apply(body, life.on_close, handle & FD_MASK, request_number)
+
+    def forget_requests(self, request_numbers: set[int]) -> None:
+        """Forget the numbers of requests that cannot come again."""
+        for body in [one for one in self.cells if request_numbers.intersection(one.now.counted)]:
+            self.apply(body, life.on_requests_finished, request_numbers)

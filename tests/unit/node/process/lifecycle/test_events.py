@@ -145,6 +145,15 @@ def test_a_repeated_open_or_close_counts_once(opens, closes):
     assert table.ask(body.on_close, 1, 6) == [Send(1, messages.DescriptorClosed("id", 1))]
 
 
+def test_a_close_counts_once_however_many_are_repeated():
+    table = Recorded(body.Body("id", 1, 1, body.BodyPhase.OVER, handles={1: 1001}))
+    for request_number in 2 * list(range(1, 1001)):
+        assert not table.ask(body.on_close, 1, request_number)
+    table.ask(body.on_requests_finished, set(range(2, 1001)))
+    assert table.cell.now.counted == (1,)
+    assert table.cell.now.handles == {1: 1}
+
+
 def test_a_group_that_its_home_has_forgotten_is_reported_again():
     """The home's question overtakes its answer, while the group has no member."""
     table = Recorded(peer.GroupPeer("1"))
